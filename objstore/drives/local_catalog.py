@@ -65,7 +65,7 @@ class NodeReplicas(ReplicaStores):
         self._keeps_ring = keeps_ring
         self._ring: Ring | None = None
         self.coordinator = LocalCoordinator(control, {})
-        self.catalog = ReplicatedCatalog(self.coordinator)
+        self.catalog = ReplicatedCatalog(self.coordinator, self.coordinator.followers)
         super().__init__(self.coordinator, LocalTransport(), PackingPermit(is_granted=True))
 
     async def open(self, data_dirs: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:

@@ -8,7 +8,7 @@ Linux machines differ too. A Python built against an old C library lacks calls t
 preallocation where the filesystem lacks it, and a container may have no /proc. `LACKING` lists what this machine lacks:
 
     missing            fallback
-    RWF_NOWAIT         data in the page cache is read on a thread, too
+    RWF_NOWAIT         data in the page cache is read on a thread, too; a catalog lookup may wait for another's seeks
     memfd_create       the page shared with workers is an unnamed temporary file
     posix_fallocate    a full drive is detected during the write
     fallocate          files keep the blocks of deleted content and reuse them for later writes

@@ -58,6 +58,9 @@ class Position(NamedTuple):
 class Cursor(Protocol):
     """A source of database rows for a bucket listing, in the order of their object keys."""
 
+    rows_max: int | None
+    """The most rows to request in one scan. None allows a whole page."""
+
     def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
         """Return up to `limit` listing rows, beginning at `start`, whose object keys sort before `upper`."""
         ...
@@ -129,13 +132,20 @@ def _fetch(
     A cursor over a bucket snapshot may filter out any number of rows, so the work is split into scans of bounded key ranges.
     """
     rows: list[Row] = []
-    reach = 2 * limit
+    step = cursor.rows_max or limit
+    reach = 2 * min(step, limit)
     while True:
-        horizon = cursor.horizon(start.key, upper, reach)
-        rows += cursor.scan(start, horizon, limit - len(rows))
-        if len(rows) == limit or horizon == upper:
+        horizon, wanted = cursor.horizon(start.key, upper, reach), min(step, limit - len(rows))
+        found = cursor.scan(start, horizon, wanted)
+        rows += found
+        if len(rows) == limit:
             return rows
-        start, reach = Position(horizon), min(4 * reach, _REACH_MAX)
+        if len(found) == wanted:
+            start = _after(found[-1])
+        elif horizon == upper:
+            return rows
+        else:
+            start, reach = Position(horizon), min(4 * reach, _REACH_MAX)
         yield
 
 

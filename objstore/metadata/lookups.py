@@ -1,7 +1,7 @@
 """`Catalog` on SQLite files: routes calls to partitions and files, and merges pages. See `objstore.metadata.catalog`.
 
-Point reads and listings run in the caller's thread, because they take only tens of microseconds to a millisecond. A page that
-needs many scans yields to other tasks between them.
+Reads run in the caller's thread. A server keeps those that need the disk off its event loop (`objstore.metadata.disk_lookups`),
+so a read may be stopped at any page and repeated. A listing yields between its scans, and may then continue on another thread.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from objstore.metadata.catalog import (
     VersionsPage,
     VersionState,
 )
-from objstore.metadata.listing import KEY_END, Cursor, Page, Position, Row, Steps, start_after, walk
+from objstore.metadata.listing import KEY_END, Cursor, Position, start_after
 from objstore.metadata.pages import (
     CURRENT_PAGES,
     UPLOAD_PAGES,
@@ -37,6 +37,7 @@ from objstore.metadata.pages import (
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.queues import Queue, oldest
 from objstore.metadata.scan_sessions import ScanSessions
+from objstore.metadata.sqlite.list_cursor import PartitionsCursor, Scan, read_page, version_rows
 from objstore.metadata.sqlite.reader import BucketPartitionView, CatalogReader
 from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
@@ -73,20 +74,6 @@ P = TypeVar("P")
 
 _START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
 _FIRST_REPAIR: Final[RepairPosition] = (DataId(b""), -1)
-SCANS_PER_TURN: Final = 8
-"""The number of database scans that a listing runs before it yields to the event loop."""
-
-_Scan = Callable[[CatalogReader, Sequence[int], Position, bytes, int], Sequence[Row]]
-
-
-class _PartitionsCursor:
-    """A listing cursor (`objstore.metadata.listing`) over the bucket partitions that are in one file."""
-
-    def __init__(self, scan: _Scan, reader: CatalogReader, numbers: Sequence[int]) -> None:
-        self.scan = partial(scan, reader, numbers)
-
-    def horizon(self, key: bytes, upper: bytes, rows: int) -> bytes:  # noqa: ARG002 - the `Cursor` interface
-        return upper
 
 
 class SqlCatalog:
@@ -161,8 +148,8 @@ class SqlCatalog:
         async def read(partitions: Sequence[PartitionId], after: bytes, limit: int) -> ListPage:
             cursor = self._cursor(bucket, partitions, CatalogReader.scan_current, selection)
             start = start_after(after, prefix=prefix, delimiter=delimiter)
-            page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
-            self._check_cuts(bucket, partitions, cursor)
+            page = await read_page(cursor, start, prefix, delimiter, limit)
+            self._check_cursor(bucket, partitions, cursor)
             next_after = None
             if page.is_truncated and page.last is not None:
                 next_after = page.last if isinstance(page.last, bytes) else page.last[0]
@@ -191,15 +178,15 @@ class SqlCatalog:
             scan = CatalogReader.scan_arrivals if with_arrivals else CatalogReader.scan_versions
             cursor = self._cursor(bucket, partitions, scan, Selection.VERSIONS)
             start = self._start_of_versions(bucket, partitions, prefix, delimiter, after)
-            page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
-            self._check_cuts(bucket, partitions, cursor)
+            page = await read_page(cursor, start, prefix, delimiter, limit)
+            self._check_cursor(bucket, partitions, cursor)
             next_marker = None
             if page.is_truncated and page.last is not None:
                 last = page.last
                 next_marker = (last, None) if isinstance(last, bytes) else (last[0], last[8])
             # No version after an existing marker is the latest. A client that deletes noncurrent versions relies on that.
             inside = start.key if start.sub not in (None, SEQUENCE_END) else None
-            return VersionsPage(_version_rows(page.rows, inside), page.common_prefixes, next_marker)
+            return VersionsPage(version_rows(page.rows, inside), page.common_prefixes, next_marker)
 
         return await self._list(bucket, VERSION_PAGES, read, after, limit)
 
@@ -241,7 +228,8 @@ class SqlCatalog:
             cursor = self._cursor(bucket, partitions, CatalogReader.scan_uploads)
             key, upload_id = after
             start = start_after(key, prefix=prefix, delimiter=delimiter, sub=upload_id or None)
-            page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
+            page = await read_page(cursor, start, prefix, delimiter, limit)
+            self._check_cursor(bucket, partitions, cursor)
             last = page.last
             marker = None
             if last is not None:
@@ -474,7 +462,7 @@ class SqlCatalog:
         self,
         bucket: BucketRecord,
         partitions: Sequence[PartitionId],
-        scan: _Scan,
+        scan: Scan,
         in_snapshot: Selection | None = None,
     ) -> Cursor:
         reader = self._reader(partitions)
@@ -482,24 +470,24 @@ class SqlCatalog:
             return reader.snapshot_cursor(
                 bucket.bucket_id, partitions, bucket.snapshot, in_snapshot
             )
-        try:
-            return _PartitionsCursor(
-                scan, reader, reader.bucket_numbers(bucket.bucket_id, partitions)
-            )
-        except NoSuchBucket as error:
-            raise _no_bucket(bucket) from error
+        return PartitionsCursor(scan, reader, _numbers(reader, bucket, partitions))
 
-    def _check_cuts(
+    def _check_cursor(
         self, bucket: BucketRecord, partitions: Sequence[PartitionId], cursor: Cursor
     ) -> None:
-        """After reading a listing page of a bucket snapshot, check that the page is still valid.
+        """After reading a listing page, check that the page is still valid.
 
         Raise an error if the bucket snapshot was deleted during the read, or if the replica of one of `partitions` was replaced.
         """
         if isinstance(cursor, SnapshotCursor):
             cuts = self._reader(partitions).cuts(bucket.bucket_id, partitions, bucket.snapshot)
-            if cuts != cursor.cuts:
-                raise DriveUnavailable("a replica was replaced during a listing")
+            is_valid = cuts == cursor.cuts
+        elif isinstance(cursor, PartitionsCursor) and cursor.rows_max:
+            is_valid = _numbers(cursor.reader, bucket, partitions) == cursor.numbers
+        else:
+            return
+        if not is_valid:
+            raise DriveUnavailable("a replica was replaced during a listing")
 
     def _reader(self, group: Sequence[PartitionId]) -> CatalogReader:
         """Return the reader of the one catalog file that serves all these partitions.
@@ -551,32 +539,13 @@ async def submit_to_each(
             raise error
 
 
-async def _page(steps: Steps) -> Page:
-    """Build a listing page, yielding to the event loop between scans."""
-    count = 0
-    while True:
-        try:
-            next(steps)
-        except StopIteration as done:
-            page: Page = done.value
-            return page
-        count += 1
-        if count % SCANS_PER_TURN == 0:
-            await asyncio.sleep(0)
-
-
-def _version_rows(rows: Sequence[Row], inside: bytes | None) -> list[Any]:
-    """Convert scanned rows to `VersionRow`s, and flag the first row of each object key as its latest version.
-
-    `inside` is a key whose latest version was on an earlier page, so none of its rows is flagged.
-    """
-    shaped = []
-    previous = inside
-    for row in rows:
-        key = row[0]
-        shaped.append((*row[:9], key != previous, bool(row[9])))
-        previous = key
-    return shaped
+def _numbers(
+    reader: CatalogReader, bucket: BucketRecord, partitions: Sequence[PartitionId]
+) -> Sequence[int]:
+    try:
+        return reader.bucket_numbers(bucket.bucket_id, partitions)
+    except NoSuchBucket as error:
+        raise _no_bucket(bucket) from error
 
 
 def sum_usages(usages: Iterable[Usage]) -> Usage:

@@ -1,4 +1,4 @@
-"""The routing table of catalog reads, shared by the replicated catalog and the cluster catalog.
+"""The routing table of catalog reads, shared by all catalogs that a server uses.
 
 Every read is finally executed by the `SqlCatalog` method of the same name, on a partition's leader or, in a cluster, on a local
 replica that is confirmed to be current. The table is the class `RoutedCatalog`. Each entry names such a method and the partitions
@@ -13,14 +13,15 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from itertools import chain
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
 from objstore.metadata.lookups import SqlCatalog, sum_usages
 from objstore.metadata.pages import CURRENT_PAGES, UPLOAD_PAGES, VERSION_PAGES, PageKind
 from objstore.metadata.partitioning import partition_of, partitions_of
+from objstore.metadata.sqlite.shared_reader import LookupKind
 from objstore.model.names import PartitionId
 
-__all__ = ["Read", "Route", "RoutedCatalog"]
+__all__ = ["READS", "Read", "Route", "RoutedCatalog"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -53,6 +54,7 @@ class Read:
     """How to merge the results that several nodes return for this read: a function, or a `PageKind` for a listing."""
     is_large: bool
     """Whether the response to this read can exceed the size limit of an RPC frame."""
+    kind: LookupKind
 
     def partitions(self, arguments: Mapping[str, Any]) -> Sequence[PartitionId]:
         """Return the partitions that must have a leader before the read can run."""
@@ -68,6 +70,11 @@ class Read:
         return partitions[:1] if route is Route.FIRST else partitions
 
 
+READS: Final[dict[str, Read]] = {}
+"""The reads of `RoutedCatalog` by name."""
+_ROUTES_OF_JOBS: Final = (Route.CURSORS, Route.WALK, Route.LOCAL)
+
+
 def _concatenate(lists: Sequence[Any]) -> list[Any]:
     return list(chain.from_iterable(lists))
 
@@ -78,9 +85,12 @@ def _routed(
     merge: PageKind[T] | Callable[[Sequence[T]], Any] = _concatenate,
     *,
     is_large: bool = False,
+    is_scan: bool = False,
 ) -> Callable[Concatenate[RoutedCatalog, P], Coroutine[Any, Any, T]]:
     """Wrap a `SqlCatalog` read method as a `RoutedCatalog` method, which passes its arguments by name to `_dispatch`."""
-    read = Read(method.__name__, route, merge, is_large)
+    kind = LookupKind.SCAN if is_scan or route in _ROUTES_OF_JOBS else LookupKind.POINT
+    kind = LookupKind.LISTING if isinstance(merge, PageKind) else kind
+    read = READS[method.__name__] = Read(method.__name__, route, merge, is_large, kind)
     _, *parameters = inspect.signature(method).parameters.values()
     names = [each.name for each in parameters]
     defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
@@ -105,7 +115,7 @@ class RoutedCatalog(ABC):
     list_uploads = _routed(SqlCatalog.list_uploads, Route.BUCKET, UPLOAD_PAGES, is_large=True)
     usage = _routed(SqlCatalog.usage, Route.BUCKET, sum_usages)
     partition_states = _routed(SqlCatalog.partition_states, Route.BUCKET)
-    size_samples = _routed(SqlCatalog.size_samples, Route.BUCKET)
+    size_samples = _routed(SqlCatalog.size_samples, Route.BUCKET, is_scan=True)
     versioning = _routed(SqlCatalog.versioning, Route.FIRST)
     changes = _routed(SqlCatalog.changes, Route.CURSORS, is_large=True)
     extents = _routed(SqlCatalog.extents, Route.WALK)

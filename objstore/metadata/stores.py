@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Protocol, Self
 
 from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.sqlite.shared_reader import SharedReader
 from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.names import PartitionId
@@ -31,7 +32,7 @@ class Store(Protocol):
 
     @property
     def reader(self) -> CatalogReader:
-        """The read-only connection to the catalog file, for use on this process's event loop."""
+        """The reader of the catalog file. In a server, it is a `SharedReader`."""
         ...
 
 
@@ -63,7 +64,7 @@ class FixedStores:
 
 
 class CatalogStore:
-    """An unreplicated catalog file, with its writer and a read connection for this event loop."""
+    """An unreplicated catalog file, with its writer and its reader."""
 
     def __init__(
         self,
@@ -83,7 +84,7 @@ class CatalogStore:
             reserve_bytes=reserve_bytes,
             allows_large_pages=allows_large_pages,
         )
-        self.reader = CatalogReader(path)
+        self.reader = SharedReader(path)
         self._is_dedicated = is_dedicated
 
     @property

@@ -18,9 +18,11 @@ from typing import Final, Protocol
 from objstore import machine
 from objstore.model.errors import Unavailable
 
-__all__ = ["WORDS_COUNT", "PageReader", "SharedPage", "Words"]
+__all__ = ["FOLLOWER_WORD", "WORDS_COUNT", "PageReader", "SharedPage", "Words"]
 
-WORDS_COUNT: Final = 512
+FOLLOWER_WORD: Final = 512
+"""The first word of the follower board, which fills the rest. It takes memory only where it is written."""
+WORDS_COUNT: Final = FOLLOWER_WORD + 256 * 2048
 _WORD_BYTES: Final = 8
 
 

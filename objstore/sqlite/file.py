@@ -248,7 +248,7 @@ def open_private(path: Path) -> apsw.Connection:
     return apsw.Connection(str(path), vfs=vfs)
 
 
-def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
+def open_reader(path: Path, *, cache_kib: int, vfs: str | None = None) -> apsw.Connection:
     """Open a query-only connection. Any process on the writer's machine may call this.
 
     The file is still opened read-write, because readers register in the WAL index (`-shm` file). If the index is missing and the
@@ -258,7 +258,7 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
     check_library()
     path = overlaid(path)
     _OPENED.add(path)
-    connect = partial(_connect_reader, path, cache_kib)
+    connect = partial(_connect_reader, path, vfs_of(path) or vfs, cache_kib)
     in_memory = not vfs_of(path) and needs_memory_index(path)
     if in_memory or Path(f"{path}-shm").exists() or (_has_inodes(path) and _has_space(path)):
         with suppress(apsw.FullError):
@@ -266,13 +266,15 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
     return connect("EXCLUSIVE")
 
 
-def _connect_reader(path: Path, cache_kib: int, locking_mode: str) -> apsw.Connection:
+def _connect_reader(
+    path: Path, vfs: str | None, cache_kib: int, locking_mode: str
+) -> apsw.Connection:
     if _has_inodes(path) or Path(f"{path}-wal").exists():
-        connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE, vfs=vfs_of(path))
+        connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE, vfs=vfs)
     else:
         flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
         uri = f"{path.absolute().as_uri()}?immutable=1"
-        connection = apsw.Connection(uri, flags=flags, vfs=vfs_of(path))
+        connection = apsw.Connection(uri, flags=flags, vfs=vfs)
     _stabilize_plans(connection)
     _use_full_syncs(connection)
     # Readers must not checkpoint. A reader can be the last to close the file if the main process was killed.

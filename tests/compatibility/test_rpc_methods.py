@@ -112,6 +112,7 @@ PUBLISHED = {
     "error": "e",
 }
 ADDED = {
+    "led.reading": (Method, [b""], [pack(True)]),
     "worker.issuer_keys": (Method, [pack(["https://a", True, 9])], [pack(PUBLISHED)]),
     **dict.fromkeys(
         ("owner.trace", "trace.poll", "worker.trace"),

@@ -45,7 +45,7 @@ BATCH_LIMITS = {
     "objstore.jobs.pitr.STEP_S": 0.0,
     "objstore.jobs.rewrap.PAGE_ITEMS": 100,
     "objstore.metadata.listing._REACH_MAX": 100,
-    "objstore.metadata.lookups.SCANS_PER_TURN": 1,
+    "objstore.metadata.sqlite.list_cursor.SCANS_PER_TURN": 1,
     "objstore.metadata.replicas.log.LOADED_BYTES": 10_000,
     "objstore.metadata.replicas.log.READ_ENTRIES": 100,
     "objstore.metadata.replicas.log.SLICE_ENTRIES": 100,

@@ -25,7 +25,8 @@ DELIMITERS = st.sampled_from([b"", b"/", b"a", b"//", b"b/", "é".encode()])
 class ListCursor:
     """Rows (key, sub) in a sorted list."""
 
-    def __init__(self, rows):
+    def __init__(self, rows, rows_max=None):
+        self.rows_max = rows_max
         self.rows = sorted(rows)
         self.scans = 0
 
@@ -85,17 +86,18 @@ def entries_of(page):
     delimiter=DELIMITERS,
     marker=st.text(LETTERS, max_size=4).map(str.encode) | st.integers(0, 39),
     sub=st.none() | st.integers(0, 3),
-    limit=st.integers(1, 12),
+    sizes=st.tuples(st.integers(1, 12), st.none() | st.integers(1, 4)),
 )
-def test_a_page_equals_the_page_of_the_twin(keys, prefix, delimiter, marker, sub, limit):
+def test_a_page_equals_the_page_of_the_twin(keys, prefix, delimiter, marker, sub, sizes):
     """A key that is skipped or repeated at a page's edge is lost to a client that copies a bucket (s3 rules 5.1, 5.2.1)."""
-    rows = set(keys)
+    rows, (limit, slice_rows) = set(keys), sizes
     if isinstance(marker, int):
         # Markers that clients send are keys that they saw.
         marker = keys[marker % len(keys)][0] if keys else b""
     after = (marker, sub)
     start = start_after(after[0], prefix=prefix, delimiter=delimiter, sub=after[1])
-    page = finish(walk(ListCursor(rows), start, prefix=prefix, delimiter=delimiter, limit=limit))
+    cursor = ListCursor(rows, slice_rows)
+    page = finish(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
     expected, is_truncated = dumb_page(rows, prefix, delimiter, after, limit)
     assert entries_of(page) == expected
     assert page.is_truncated == is_truncated

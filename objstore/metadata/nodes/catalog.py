@@ -36,6 +36,7 @@ from objstore.metadata.nodes.local_partitions import (
 from objstore.metadata.nodes.local_reads import UNREAD, LocalReads
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.quorum_read import Claim
+from objstore.metadata.nodes.remote_reads import RemoteReads
 from objstore.metadata.nodes.requests import Walk, position_bytes, position_of, result_decoder
 from objstore.metadata.pages import PageKind, PageRequest, merged_page
 from objstore.metadata.partitioning import partition_of
@@ -47,10 +48,12 @@ from objstore.model.errors import NoSuchBucket, NotLeader, SlowDown, StorageFull
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord
 from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import is_unknown_method
 
 __all__ = ["ClusterCatalog"]
 
+R = TypeVar("R")
 T = TypeVar("T")
 
 RETRY_S: Final = 0.05
@@ -75,7 +78,8 @@ class ClusterCatalog(RoutedCatalog):
         self._map = partitions
         self._host = host
         self._local_partitions = local
-        self.leaderless = LeaderlessReads(partitions, host, local.catalog.thread)
+        self.remote = RemoteReads()
+        self.leaderless = LeaderlessReads(partitions, host, local.catalog.thread, self.remote)
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         try:
@@ -118,7 +122,9 @@ class ClusterCatalog(RoutedCatalog):
         if read.route is Route.LOCAL:
             return self._read_led(read, partitions, arguments)
         attempt = self._walk if read.route is Route.WALK else self._read
-        return self._retrying(partitions, partial(attempt, read, partitions, arguments))
+        return self._retrying(
+            partitions, partial(attempt, read, partitions, arguments), is_read=True
+        )
 
     async def _read(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
@@ -177,8 +183,10 @@ class ClusterCatalog(RoutedCatalog):
         if node is None:
             return await self._local_partitions.read(read.name, partitions, arguments)
         request = PartitionRequest(read.name, tuple(partitions), encode(arguments))
-        call = READ.call(node, request, framed_bytes_max=_framed_bytes_max(read, arguments))
-        return result_decoder(read.name).decode(await self._unless_moved(partitions, call))
+        data = await self._unless_moved(
+            partitions, self._call(READ, node, request, read, arguments)
+        )
+        return result_decoder(read.name).decode(data)
 
     async def _walk(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
@@ -189,7 +197,8 @@ class ClusterCatalog(RoutedCatalog):
             return await self._local_partitions.read(read.name, partitions, arguments)
         walk = Walk(partitions[0], position_bytes(arguments["after"]), arguments["limit"])
         request = PartitionRequest(read.name, tuple(partitions), encode(walk))
-        data = await self._unless_moved(partitions, READ.call(node, request, framed_bytes_max=0))
+        call = partial(READ.call, node, request, framed_bytes_max=0)
+        data = await self._unless_moved(partitions, self.remote.call(node, call, read.kind))
         found, position = result_decoder(read.name, is_walk=True).decode(data)
         return found, position_of(position)
 
@@ -234,9 +243,21 @@ class ClusterCatalog(RoutedCatalog):
         request = GatherRequest(
             PartitionRequest(name, tuple(partitions), encode(arguments)), claims
         )
-        call = GATHER.call(node, request, framed_bytes_max=_framed_bytes_max(read, arguments))
+        call = self._call(GATHER, node, request, read, arguments)
         response = await self._unless_moved(partitions, call)
         return result_decoder(name).decode(response.result), response.votes
+
+    def _call(
+        self,
+        method: SizedMethod[R, T],
+        node: RemoteNode,
+        request: R,
+        read: Read,
+        arguments: Mapping[str, Any],
+    ) -> Coroutine[Any, Any, T]:
+        framed_bytes_max = _framed_bytes_max(read, arguments)
+        call = partial(method.call, node, request, framed_bytes_max=framed_bytes_max)
+        return self.remote.call(node, call, None if framed_bytes_max else read.kind)
 
     def _leader(self, partition: PartitionId) -> RemoteNode | None:
         """Return the remote node that leads a partition, or None if this node leads it.
@@ -268,12 +289,17 @@ class ClusterCatalog(RoutedCatalog):
             raise NotLeader("another leader was assigned; the outcome is unknown") from None
 
     async def _retrying(
-        self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
+        self,
+        partitions: Sequence[PartitionId],
+        call: Callable[[], Awaitable[T]],
+        *,
+        is_read: bool = False,
     ) -> T:
         """Run a catalog request, and retry it after transient errors until the retry timeout expires.
 
         `SlowDown` (overload) and `StorageFull` end the retries at once. The timeout includes a suspend of this machine, because
-        a command would be applied again after its stored result has expired.
+        a command would be applied again after its stored result has expired. A read may be slow for any time, so if its
+        first attempt fails, the timeout begins then, unless the leader was silent.
         """
         until = boot_time_s() + self.retry_timeout_s
         failure: Exception | None = None
@@ -283,6 +309,8 @@ class ClusterCatalog(RoutedCatalog):
             except (SlowDown, StorageFull) as error:
                 raise rejection_error(error, after=failure) from failure
             except (Unavailable, NotLeader, TimeoutError) as error:
+                if is_read and failure is None and not isinstance(error, TimeoutError):
+                    until = boot_time_s() + self.retry_timeout_s
                 failure = error
             waiting = self._host if all(map(self._map.is_local, partitions)) else self._map
             await waiting.wait_for_change(min(until - boot_time_s(), RETRY_S))

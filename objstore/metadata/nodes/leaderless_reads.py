@@ -20,11 +20,13 @@ from objstore.consensus import ReplicaId
 from objstore.consensus.positions import LogPosition, current_replicas
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.nodes.host import NodeHost
-from objstore.metadata.nodes.local_reads import UNREAD, ReplicaFiles
+from objstore.metadata.nodes.local_reads import UNREAD
 from objstore.metadata.nodes.partition_map import PartitionMap
+from objstore.metadata.nodes.remote_reads import READ_S_MAX, RemoteReads
 from objstore.metadata.nodes.requests import arguments_decoder, result_decoder
-from objstore.metadata.replicas.read_thread import FileFault, ReadThread
+from objstore.metadata.replicas.read_thread import FileFault, ReadThread, ReplicaFiles
 from objstore.metadata.replicas.store import ReplicaStore
+from objstore.metadata.routing import READS
 from objstore.metadata.stores import Store
 from objstore.model.errors import DriveUnavailable, ObjstoreError, Unavailable
 from objstore.model.names import PartitionId
@@ -49,13 +51,20 @@ class ReplicaRequest(msgspec.Struct, frozen=True, array_like=True):
 
 
 POSITIONS: Final = Method[PartitionId, list[LogPosition]]("replicas.positions", 1.0)
-READ_REPLICA: Final = SizedMethod[ReplicaRequest, bytes]("replicas.read", 15.0)
+READ_REPLICA: Final = SizedMethod[ReplicaRequest, bytes]("replicas.read", READ_S_MAX)
 
 
 class LeaderlessReads:
     """Both sides of such a read. A worker process has no replicas, and reaches those of its node by RPC."""
 
-    def __init__(self, partitions: PartitionMap, host: NodeHost, thread: ReadThread[Store]) -> None:
+    def __init__(
+        self,
+        partitions: PartitionMap,
+        host: NodeHost,
+        thread: ReadThread[Store],
+        remote: RemoteReads,
+    ) -> None:
+        self._remote = remote
         self._map = partitions
         self._host = host
         self._thread = thread
@@ -87,12 +96,12 @@ class LeaderlessReads:
             request = ReplicaRequest(replica, partition, name, msgspec.msgpack.encode(arguments))
             node = self._map.remote_node_of(replica)
             with suppress(Unavailable):
-                call = (
-                    self._serve
-                    if node is None
-                    else partial(READ_REPLICA.call, node, framed_bytes_max=0)
+                if node is None:
+                    return result_decoder(name).decode(await self._serve(request))
+                call = partial(READ_REPLICA.call, node, request, framed_bytes_max=0)
+                return result_decoder(name).decode(
+                    await self._remote.call(node, call, READS[name].kind)
                 )
-                return result_decoder(name).decode(await call(request))
         return UNREAD
 
     async def _positions(self, partition: PartitionId) -> list[LogPosition]:
@@ -119,7 +128,8 @@ class LeaderlessReads:
         read = getattr(SqlCatalog(files, among=[request.partition]), request.name)
         arguments = arguments_decoder(request.name).decode(request.arguments)
         try:
-            result = await self._thread.run(partial(read, **msgspec.structs.asdict(arguments)))
+            call = partial(read, **msgspec.structs.asdict(arguments))
+            result = await self._thread.run(call, READS[request.name].kind)
         except FileFault as fault:
             raise DriveUnavailable(f"the replica cannot be read: {fault.cause}") from fault
         return msgspec.msgpack.encode(result)

@@ -15,6 +15,7 @@ import msgspec
 from objstore.consensus import ReplicaId
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.quorum_read import Claim, confirms
+from objstore.metadata.nodes.remote_reads import READ_S_MAX, READING
 from objstore.metadata.nodes.requests import Walk, arguments_decoder, position_bytes, position_of
 from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
@@ -92,8 +93,8 @@ class Gathered(msgspec.Struct, frozen=True, array_like=True):
     votes: Votes
 
 
-GATHER: Final = SizedMethod[GatherRequest, Gathered]("led.gather", 15.0)
-READ: Final = SizedMethod[PartitionRequest, bytes]("led.read", 15.0)
+GATHER: Final = SizedMethod[GatherRequest, Gathered]("led.gather", READ_S_MAX)
+READ: Final = SizedMethod[PartitionRequest, bytes]("led.read", READ_S_MAX)
 """The RPC that runs a `Catalog` read on a leader. It returns the method's encoded return value."""
 SCAN: Final = SizedMethod[ScanRequest, ScanStep]("led.scan", 30.0)
 SUBMIT: Final = SizedMethod[Submitted, CommandResult]("led.submit", 15.0)
@@ -113,6 +114,7 @@ class LocalPartitions:
     def register(self, router: Router) -> None:
         router.register(READ, self._read)
         router.register(SCAN, self.scan)
+        router.register_immediate(READING, lambda _request: self.catalog.thread.disk.is_busy)
         router.register(GATHER, self._gather)
         router.register(SUBMIT, lambda request: self.submit(request.partition, request.command))
 
@@ -124,7 +126,7 @@ class LocalPartitions:
         self._note_read()
         if name == "find":
             return await self.catalog.find(**arguments)
-        return await self._read_partitions(name, partitions, arguments)
+        return await self.catalog.read_partitions(name, partitions, arguments)
 
     async def gather(
         self,
@@ -152,7 +154,7 @@ class LocalPartitions:
         if others := [partition for partition in partitions if partition not in votes.unproven]:
             await host.check_leadership(others)
         self._note_read()
-        return await self._read_partitions(name, partitions, arguments), votes
+        return await self.catalog.read_partitions(name, partitions, arguments), votes
 
     async def scan(self, request: ScanRequest) -> ScanStep:
         """Run a step of a reference scan. It begins with those of the partitions whose leadership a quorum confirms."""
@@ -166,13 +168,6 @@ class LocalPartitions:
     def _note_read(self) -> None:
         for store in self._host.stores:
             store.note_read()
-
-    async def _read_partitions(
-        self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
-    ) -> Any:
-        return await self.catalog.read_partitions(
-            partitions, lambda catalog: getattr(catalog, name)(**arguments)
-        )
 
     async def submit(self, partition: PartitionId, command: Command) -> CommandResult:
         await self.hold.wait()

@@ -14,7 +14,7 @@ written, the caller reads from the leader instead.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from random import Random
 from time import monotonic
@@ -24,8 +24,8 @@ from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.settled_board import SETTLED, LocalReplica, index_in, unpack
-from objstore.metadata.replicas.read_thread import FileFault, ReadThread
-from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.replicas.read_thread import FileFault, ReadThread, ReplicaFiles
+from objstore.metadata.routing import READS
 from objstore.metadata.stores import Store
 from objstore.metadata.workers.serving_board import SERVING_WORD
 from objstore.model.errors import DriveUnavailable, ObjstoreError
@@ -34,7 +34,7 @@ from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.shared_page import Words
 
-__all__ = ["UNREAD", "LocalReads", "ReplicaFiles"]
+__all__ = ["UNREAD", "LocalReads"]
 
 UNREAD: Final = object()
 """The sentinel that `LocalReads.read` returns if the local replicas cannot serve a read, so the caller must use the leader."""
@@ -97,7 +97,8 @@ class LocalReads:
                     return UNREAD
         catalog = SqlCatalog(ReplicaFiles(files, self._thread))
         try:
-            return await self._thread.run(partial(getattr(catalog, name), **arguments))
+            call = partial(getattr(catalog, name), **arguments)
+            return await self._thread.run(call, READS[name].kind)
         except (FileFault, DriveUnavailable):
             return UNREAD
 
@@ -185,22 +186,3 @@ class _OtherNode:
             pass
         self.avoid_until = monotonic() + AVOID_S
         return b""
-
-
-class ReplicaFiles:
-    """Maps the partitions of one local read to their catalog files, which were confirmed to be up to date.
-
-    Each lookup tells the read thread which file is in use, so that a hang or an error can be attributed to that file.
-    """
-
-    def __init__(self, files: Mapping[PartitionId, Store], thread: ReadThread[Store]) -> None:
-        self._files = files
-        self._thread = thread
-
-    def at(self, partition: PartitionId) -> Store:
-        file = self._files[partition]
-        self._thread.record_file(file)
-        return file
-
-    def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        return [(self.at(partition).reader, partition) for partition in self._files]

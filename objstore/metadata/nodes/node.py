@@ -77,6 +77,7 @@ class CatalogNode:
         await self.transport.close()
         await self.host.quorum_reads.close()
         await self._reads.close()
+        await self.catalog.remote.close()
         self.local.close()
 
     async def run(self, duties: Sequence[CoordinatorJob] = ()) -> None:

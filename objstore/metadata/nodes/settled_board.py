@@ -65,7 +65,7 @@ def _pack(replica: LocalReplica) -> int:
 def _word(newest: Mapping[int, Settled]) -> int:
     """Return the word for the local replicas of a partition that are settled at the highest index, by their file IDs."""
     for file, settled in newest.items():
-        if settled.is_applied and settled.log_index:
+        if settled.is_applied and settled.is_preferred and settled.log_index:
             peers_needed = max(0, majority_size(settled.voters_count) - len(newest))
             return _pack(LocalReplica(settled.log_index, file, peers_needed))
     return 0

@@ -92,6 +92,7 @@ class WorkerCatalog:
 
     async def close(self) -> None:
         await self._reads.close()
+        await self.catalog.remote.close()
         self._thread.close()
         self._files.close()
 

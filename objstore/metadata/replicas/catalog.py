@@ -19,10 +19,13 @@ from objstore.machine import boot_time_s
 from objstore.metadata.catalog import DueItem
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
+from objstore.metadata.replicas.follower_board import FollowerTable
+from objstore.metadata.replicas.follower_reads import SHARED_READS, FollowerReads
 from objstore.metadata.replicas.read_thread import FileFault, ReadThread
-from objstore.metadata.routing import Read, RoutedCatalog
+from objstore.metadata.routing import READS, Read, RoutedCatalog
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
+from objstore.metadata.sqlite.shared_reader import LookupKind
 from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.metadata.stores import Store, Stores
 from objstore.model.changes import LogPage
@@ -115,14 +118,16 @@ class _TrackedStores:
 
 
 class ReplicatedCatalog(RoutedCatalog):
-    """`Catalog` over the replicas of one node. Reads run in a dedicated thread."""
+    """`Catalog` over the replicas of one node. Reads run on threads."""
 
-    def __init__(self, replicas: Replicas) -> None:
+    def __init__(self, replicas: Replicas, followers: FollowerTable | None = None) -> None:
+        """With `followers`, they share the reads of their leaders."""
         self._replicas = replicas
         self._inner = SqlCatalog(replicas)
         self.thread: ReadThread[Store] = ReadThread(replicas.hangs, replicas.goes_on)
         self._tracked = _TrackedStores(replicas, self.thread)
         self._reads = SqlCatalog(self._tracked)
+        self._followers = None if followers is None else FollowerReads(followers, self.thread)
         self.retry_timeout_s = timeouts.current.retry_s
 
     def close(self) -> None:
@@ -145,7 +150,17 @@ class ReplicatedCatalog(RoutedCatalog):
 
     def _dispatch(self, read: Read, arguments: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
         call = partial(getattr(self._reads, read.name), **arguments)
-        return self._read(read.partitions(arguments), call)
+        followers = self._followers
+        if followers is None or read.name not in SHARED_READS:
+            return self._read(read.partitions(arguments), call, read.kind)
+        run = partial(
+            self.thread.run, call, read.kind, partial(followers.note_disk, read, arguments)
+        )
+        if arguments["bucket"].bucket_id not in followers.divided:
+            return self._retrying(read.partitions(arguments), run)
+        return followers.read(
+            read, arguments, lambda: self._retrying(read.partitions(arguments), run)
+        )
 
     async def change_logs(self) -> Sequence[LogPage]:
         """Return the active change logs of buckets. If no catalog file has change log tables, as is usual, skip the scan."""
@@ -155,7 +170,7 @@ class ReplicatedCatalog(RoutedCatalog):
                 return ()
             return await self._reads.change_logs()
 
-        return await self._read((), read)
+        return await self._read((), read, LookupKind.SCAN)
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
         """Return the lifecycle rule evaluations that are scheduled at or before `until`.
@@ -169,19 +184,20 @@ class ReplicatedCatalog(RoutedCatalog):
                 return ()
             return await self._reads.due(lane=lane, until=until, limit=limit)
 
-        return await self._read((), read)
+        return await self._read((), read, LookupKind.SCAN)
 
     async def read_partitions(
-        self, partitions: Sequence[PartitionId], call: Callable[[SqlCatalog], Awaitable[T]]
-    ) -> T:
-        """Run the catalog read `call` on a view of the catalog that has only the given partitions of a bucket."""
+        self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
+    ) -> Any:
+        """Run the read method `name` on a view of the catalog that has only the given partitions of a bucket."""
         among = SqlCatalog(self._tracked, among=partitions)
-        return await self._read(partitions, lambda: call(among))
+        call = partial(getattr(among, name), **arguments)
+        return await self._read(partitions, call, READS[name].kind)
 
     def _read(
-        self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
+        self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]], kind: LookupKind
     ) -> Coroutine[Any, Any, T]:
-        return self._retrying(partitions, partial(self.thread.run, call))
+        return self._retrying(partitions, partial(self.thread.run, call, kind))
 
     def _write(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
@@ -198,6 +214,7 @@ class ReplicatedCatalog(RoutedCatalog):
         """Run `call` when all `partitions` have serving leaders, and retry it after transient errors until the retry timeout.
 
         `SlowDown` and `StorageFull` end the retries at once. So does damage that a retry cannot avoid, which raises `Corrupt`.
+        A read is never cut short, because it fails by itself if it hangs. Its retry timeout begins after its first attempt.
         """
         until = boot_time_s() + self.retry_timeout_s
         failure: Exception | None = None
@@ -206,7 +223,7 @@ class ReplicatedCatalog(RoutedCatalog):
             try:
                 # No other task runs between this check and the first step of the call.
                 if all(map(self._replicas.is_serving, partitions)):
-                    if not has_waited:
+                    if not (is_write and has_waited):
                         # The first attempt has no timer, which would cost as much as a lookup.
                         return await call()
                     async with asyncio.timeout(until - boot_time_s()):
@@ -219,15 +236,16 @@ class ReplicatedCatalog(RoutedCatalog):
                 failure = await self._report_fault(fault, partitions)
             if is_write:
                 self._check_space(partitions, failure)
+            elif not has_waited:
+                until = boot_time_s() + self.retry_timeout_s
             has_waited = True
-            left_s = until - boot_time_s()
-            if left_s <= 0:
-                raise timeout_error(failure)
-            await self._pause(partitions, left_s)
+            await self._pause(partitions, until - boot_time_s())
             if boot_time_s() >= until:  # After a suspend, a command's stored result may be gone.
                 raise timeout_error(failure)
 
     async def _pause(self, partitions: Sequence[PartitionId], left_s: float) -> None:
+        if left_s <= 0:
+            return
         if all(map(self._replicas.is_serving, partitions)):
             await asyncio.sleep(RETRY_S)
         else:

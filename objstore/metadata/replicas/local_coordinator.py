@@ -12,7 +12,7 @@ Unlike in a cluster, a leader need not confirm its leadership with a quorum befo
   leader there just before it reads the leader's file.
 
 Worker processes read through the state that `publish_to` shares with them; `metadata.workers.serving_board` explains why that is
-safe.
+safe. `follower_board` does so for reads from followers.
 """
 
 from __future__ import annotations
@@ -36,10 +36,12 @@ from objstore.metadata.replicas.events import (
     Serving,
     TransferLeadership,
 )
+from objstore.metadata.replicas.follower_board import FollowerBoard
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.store import ReplicaStore
+from objstore.model.drive_roles import role_of
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.names import PartitionId
 
@@ -66,11 +68,32 @@ class LocalCoordinator(ReplicaHost):
         self.away: frozenset[ReplicaId] = frozenset()
         """The offline replicas that may return. Each keeps its vote until a replacement has become a voter."""
         self.balance = LeaderBalance()
+        self.followers = FollowerBoard()
+        self._followers_for: object = None
         self._last_error = ""
         """The error message of the previous coordinator tick, kept so that a repeated error is logged only once."""
         self._assigning = asyncio.Lock()
         self._takeover_s: dict[PartitionId, float] = {}
         """For each partition in failover, how long its newly assigned leader may take to start serving."""
+
+    def add(self, store: ReplicaStore) -> None:
+        self.followers.add(store)
+        super().add(store)
+
+    def _show_followers(self) -> None:
+        """Let healthy voters share their leader's reads. Hard disks take none from a catalog drive."""
+        healthy = {replica: self._stores[replica] for replica in self._may_lead()}
+        state = healthy, dict(self._serving), dict(self._voters), self._trust.unreadable_count
+        if state == self._followers_for:
+            return
+        self._followers_for, readers = state, {}
+        for partition, leader in self._serving.items():
+            if leader.replica in healthy:
+                role = role_of(leader.replica)
+                voters = sorted(v for v in self._voters[partition].voters if role_of(v) == role)
+                able = self._trust.eligible(partition, voters, healthy)
+                readers[partition] = leader, [healthy[v] if v in able else None for v in voters]
+        self.followers.show(readers)
 
     # --- leader assignment
 
@@ -103,6 +126,7 @@ class LocalCoordinator(ReplicaHost):
         self._retain_entries()
         self._suspect_stalled()
         self._reject_if_full()
+        self._show_followers()
         leaders = self._missing_leaders()
         self._unassigned &= leaders.keys()
         if leaders:

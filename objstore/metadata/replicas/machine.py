@@ -342,6 +342,7 @@ class ReplicaMachine:
                 replica.applier = None
         self._log.persist_all((replica.partition, ready) for replica, ready in self._readies)
         for replica in self._applier.apply(self.backlog) if self.backlog.applying else ():
+            self.settled.on_applying(replica.partition, replica.behind[: replica.applied_count])
             if replica.is_compaction_due:
                 self.history.compact(replica, now)
         # Stage after installing, so that a new transfer cannot overwrite an image that is about to be installed.
@@ -566,7 +567,7 @@ class ReplicaMachine:
         self._outlet.report(Damaged(partition, cause))
 
     def _unload(self, partition: PartitionId) -> None:
-        self.settled.withdraw(partition)
+        self.settled.forget(partition)
         self._unannounced.pop(partition, None)
         self._deadlines.pop(partition, None)
         replica = self._replicas.pop(partition, None)

@@ -1,14 +1,17 @@
 """Tracking of the *settled* replicas of one catalog file: the voters whose whole log is known to be committed.
 
 Reads that bypass the leader rely on this (`metadata.nodes.local_reads`). `PartitionLog.is_settled` has the exact conditions.
+A standalone store needs only to know what each replica has applied (`metadata.replicas.follower_board`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from objstore.consensus import Entry
 from objstore.metadata.replicas.partition import PartitionReplica
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import PartitionId
 
 __all__ = ["Settled", "SettledReplicas"]
@@ -22,6 +25,8 @@ class Settled(NamedTuple):
     voters_count: int
     is_applied: bool
     """Whether the replica has also applied its whole log to the catalog tables. A follower does so only after a delay."""
+    is_preferred: bool
+    """False for a replica on a data drive if another voter is on a catalog drive, which then serves all reads."""
 
 
 class SettledReplicas:
@@ -38,6 +43,18 @@ class SettledReplicas:
 
         It is also called when any field of the replica's `Settled` record changes.
         """
+        self.applied: dict[PartitionId, int] = {}
+        """The log index up to which the tables show each running replica."""
+        self.on_applying: Callable[[PartitionId, Sequence[Entry]], None] = lambda *_: None
+        """Called on the writer thread before the effects of log entries become visible to readers."""
+        self.on_applied: Callable[[PartitionId], None] = lambda _partition: None
+        """Called on the writer thread after `applied` has changed."""
+
+    def forget(self, partition: PartitionId) -> None:
+        """Record that a replica has stopped, and must not be read."""
+        self.withdraw(partition)
+        if self.applied.pop(partition, None) is not None:
+            self.on_applied(partition)
 
     def withdraw(self, partition: PartitionId) -> None:
         """Mark a replica as not settled: its log may have uncommitted entries. Call this before the log changes on disk."""
@@ -47,10 +64,16 @@ class SettledReplicas:
     def update(self, replica: PartitionReplica) -> None:
         """Record whether a replica is now settled (its whole log is known to be committed). Call this after a transaction."""
         log = replica.log
+        applied = replica.behind[0].index - 1 if replica.behind else log.applied_index
+        if applied != self.applied.get(replica.partition):
+            self.applied[replica.partition] = applied
+            self.on_applied(replica.partition)
         if not log.is_settled:
             self.withdraw(replica.partition)
             return
-        settled = Settled(log.last_index, len(log.membership.voters), not replica.behind)
+        voters = log.membership.voters
+        is_preferred = is_catalog_drive(log.replica) or not any(map(is_catalog_drive, voters))
+        settled = Settled(log.last_index, len(voters), not replica.behind, is_preferred)
         if settled != self._settled.get(replica.partition):
             self._settled[replica.partition] = settled
             self.on_change(replica.partition)

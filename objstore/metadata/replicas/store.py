@@ -18,6 +18,7 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from itertools import count
 from math import inf
 from pathlib import Path
 from queue import Empty
@@ -48,8 +49,8 @@ from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
 from objstore.metadata.sqlite.packed_records import PackingPermit
-from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.row_changes import RowChanges
+from objstore.metadata.sqlite.shared_reader import SharedReader
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.model.errors import DriveUnavailable, StorageFull
@@ -82,6 +83,7 @@ CLEANUP_S: Final = 0.1
 """How often a writer thread that is never idle does one step of cleanup."""
 COPY_WAL_BYTES: Final = 64 * MIB
 """The size of the WAL from which image transfers wait for each other between their rounds, so that it can be reset."""
+_NUMBERS: Final = count(1)
 
 
 class ReplicaStore:
@@ -103,6 +105,8 @@ class ReplicaStore:
         """Open the catalog file, and reserve `kept_bytes` of drive space for it in a ballast file. Raises `apsw.Error`."""
         self.path = path
         self.replica = replica
+        self.number = next(_NUMBERS)
+        """Identifies the open file to worker processes. It is never reused."""
         self.stats = CatalogStats()
         self.full_since: float | None = None
         """The monotonic time at which writes began to fail because the drive is full. None while they succeed."""
@@ -132,7 +136,7 @@ class ReplicaStore:
         self.settled = self._machine.settled
         self.log_ends = log_ends(self._connection)
         """The last log position and the membership of each partition at the time when the catalog file was opened."""
-        self.reader = CatalogReader(path)
+        self.reader = SharedReader(path)
         self.copies = ImageSender(
             self, transport, RowChanges(self._connection), self._machine.history.image_indexes
         )

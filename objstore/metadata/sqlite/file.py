@@ -113,9 +113,11 @@ def gains_from_large_pages(directory: Path) -> bool:
     return is_large and is_on_hard_disks(directory)
 
 
-def open_catalog_reader(path: Path) -> apsw.Connection:
+def open_catalog_reader(
+    path: Path, *, cache_kib: int | None = None, vfs: str | None = None
+) -> apsw.Connection:
     """Open an existing catalog for reading, from any process on this machine."""
-    connection = open_reader(path, cache_kib=READER_CACHE_KIB)
+    connection = open_reader(path, cache_kib=cache_kib or READER_CACHE_KIB, vfs=vfs)
     found = connection.pragma("user_version")
     if not FORMAT.version <= found <= FORMAT.newest:
         connection.close()

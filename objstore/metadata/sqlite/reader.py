@@ -93,14 +93,25 @@ class CatalogReader:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._connection = open_catalog_reader(path)
-        self._execute = self._connection.execute
+        self._first = open_catalog_reader(path)
         self._has_snapshots = False
+
+    @property
+    def scan_rows_max(self) -> int | None:
+        """The rows that one scan of a listing should read, or None for a whole page."""
+        return None
+
+    @property
+    def _connection(self) -> apsw.Connection:
+        return self._first
+
+    def _execute(self, statement: str, terms: apsw.Bindings | None = None) -> apsw.Cursor:
+        return self._first.execute(statement, terms)
 
     def close(self) -> None:
         """Close the SQLite connection. If another thread is still using it, leave it to be closed by garbage collection."""
         with suppress(apsw.ThreadingViolationError):
-            self._connection.close()
+            self._first.close()
 
     def bucket(self, bucket_id: BucketId, partition: PartitionId) -> BucketPartitionView:
         """Return the state of a bucket in one partition. Raises `NoSuchBucket` if it is missing there or closed for deletion."""
@@ -262,7 +273,7 @@ class CatalogReader:
         selection: Selection,
     ) -> SnapshotCursor:
         cuts = self.cuts(bucket_id, partitions, snapshot)
-        return SnapshotCursor(self._connection, snapshot, cuts, selection)
+        return SnapshotCursor(self._execute, snapshot, cuts, selection, self.scan_rows_max)
 
     def find_in_snapshot(
         self, bucket_id: BucketId, partition: PartitionId, key: ObjectKey, snapshot: int

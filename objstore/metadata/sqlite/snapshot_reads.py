@@ -8,7 +8,7 @@ object a snapshot shows for each key.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum
 from functools import cache
 from itertools import chain
@@ -59,13 +59,15 @@ class SnapshotCursor:
 
     def __init__(
         self,
-        connection: apsw.Connection,
+        execute: Callable[[str, apsw.Bindings], apsw.Cursor],
         snapshot: int,
         cuts: Sequence[Cut],
         selection: Selection,
+        rows_max: int | None,
     ) -> None:
+        self.rows_max = rows_max
         self.cuts = cuts
-        self._execute = connection.execute
+        self._execute = execute
         self._snapshot = snapshot
         self._statement = _listing(len(cuts), selection)
         self._partitions = tuple(chain.from_iterable(cuts))

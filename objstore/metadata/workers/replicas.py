@@ -20,6 +20,7 @@ from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.trust import is_unreadable
 from objstore.metadata.sqlite.file import identity_of
 from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.sqlite.shared_reader import SharedReader
 from objstore.metadata.stores import Store
 from objstore.metadata.workers.serving_board import (
     FILES,
@@ -55,7 +56,7 @@ class WorkerReplicas:
     """A worker process's view of which catalog file holds the leader of each partition. Use it from one event loop."""
 
     def __init__(self, page: Words, main: FramedConnection) -> None:
-        self._page = page
+        self._page = self.words = page
         self._main = main
         self._writer = RemoteWriter(main)
         self._open: dict[int, WorkerStore] = {}
@@ -145,7 +146,7 @@ class WorkerReplicas:
     async def _add(self, file: ServedFile) -> None:
         directory, work = Path(file.path).parent, partial(_open, file)
         try:
-            reader = await asyncio.to_thread(attempt_untested, directory, work, CatalogReader.close)
+            reader = await asyncio.to_thread(attempt_untested, directory, work, SharedReader.close)
         except (apsw.Error, ObjstoreError, OSError):
             return  # the next request retries, until the main process detects that the file is lost
         self._open[file.number] = WorkerStore(file.number, reader, self._writer)
@@ -154,11 +155,11 @@ class WorkerReplicas:
         self._open.pop(number).reader.close()
 
 
-def _open(file: ServedFile) -> CatalogReader:
+def _open(file: ServedFile) -> SharedReader:
     """Open a reader of a catalog file. Raises `DriveUnavailable` unless it is the file that the main process has open."""
     path = Path(file.path)
     before = identity_of(path)
-    reader = CatalogReader(path)
+    reader = SharedReader(path)
     is_same = False
     try:
         reader.partitions()  # opens WAL and index

@@ -91,7 +91,6 @@ class ServingBoard:
         self._page = page
         self._suspect = suspect
         self._numbers: dict[ReplicaStore, int] = {}
-        self._last_number = 0
 
     def register(self, router: Router) -> None:
         router.register(FILES, self._files)
@@ -112,8 +111,7 @@ class ServingBoard:
         if number is None:
             for gone in [known for known in self._numbers if known.failure is not None]:
                 del self._numbers[gone]
-            self._last_number += 1
-            number = self._numbers[store] = self._last_number
+            number = self._numbers[store] = store.number
         return number
 
     async def _files(self, _request: None) -> list[ServedFile]:

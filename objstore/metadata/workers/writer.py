@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.sqlite.shared_reader import SharedReader
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
 from objstore.model.names import PartitionId
 from objstore.rpc.framed_transport import FramedConnection
@@ -67,7 +67,7 @@ class RemoteStore:
 
     def __init__(self, path: Path, main: FramedConnection) -> None:
         self.writer = RemoteWriter(main)
-        self.reader = CatalogReader(path)
+        self.reader = SharedReader(path)
 
     def close(self) -> None:
         self.reader.close()

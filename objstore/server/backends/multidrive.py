@@ -76,6 +76,7 @@ class MultidriveBackend(Backend):
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
         board = ServingBoard(page, self.host.suspect)
         self.host.publish_to(board.show, board.show_full)
+        self.host.followers.share(page)
         board.register(router)
         register_control_store(router, page, self.control)
         register_replica_writer(router, self.host)

@@ -18,7 +18,7 @@ from objstore.drives.degraded import Availability
 from objstore.drives.directories import DataDirectories
 from objstore.drives.inventory import DriveInventory
 from objstore.drives.large_pages import permit_large_pages
-from objstore.metadata.lookups import SqlCatalog
+from objstore.metadata.single_catalog import SingleCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.stores import CatalogStore
 from objstore.model.errors import ObjstoreError
@@ -104,7 +104,7 @@ async def open_single(
             allows_large_pages=await permit_large_pages(control, [home]),
             reserve_bytes=directories.reserve_bytes,
         )
-    catalog = SqlCatalog([await process.stack.enter_async_context(store)])
+    catalog = SingleCatalog(await process.stack.enter_async_context(store))
     await store_initial_tolerances(control, settings, directories)
     rings = await open_rings(
         control, directories.drives, keeps_ring=process.mode is not Mode.SERVER

@@ -14,8 +14,8 @@ from pathlib import Path
 from objstore.cluster.control.proxy_store import ControlStoreProxy
 from objstore.drives.file_limit import drive_settings
 from objstore.metadata.catalog import Catalog
-from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
+from objstore.metadata.single_catalog import SingleCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.metadata.workers.writer import RemoteStore
@@ -93,13 +93,13 @@ async def open_directories(
 def _open_single(stack: AsyncExitStack, home: Path, context: WorkerContext) -> Catalog:
     store = RemoteStore(home / CATALOG_FILE_NAME, context.main)
     stack.callback(store.close)
-    return SqlCatalog([store])
+    return SingleCatalog(store)
 
 
 async def _open_replicated(stack: AsyncExitStack, context: WorkerContext) -> Catalog:
     replicas = WorkerReplicas(context.page, context.main)
     stack.callback(replicas.close)
     await replicas.open()
-    catalog = ReplicatedCatalog(replicas)
+    catalog = ReplicatedCatalog(replicas, replicas)
     stack.callback(catalog.close)
     return catalog

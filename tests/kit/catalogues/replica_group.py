@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from objstore.model.names import PartitionId
 
 __all__ = ["ReplicaGroup", "open_group"]
 
+_NAMES = ("d0", "d1", "d2")
 _RETRY_TIMEOUT_S = 600.0
 """On a busy machine every store looks slow at times. Whoever is to be refused is refused without any patience."""
 
@@ -33,14 +34,15 @@ class ReplicaGroup:
         *,
         vfs: str | None = None,
         kept_bytes: int = 0,
+        names: Sequence[str] = _NAMES,
     ) -> None:
         self.directory = directory
         self._vfs = vfs
         self._kept_bytes = kept_bytes
-        self.names = tuple(ReplicaId(f"d{number}") for number in range(3))
+        self.names = tuple(map(ReplicaId, names))
         self.transport = LocalTransport()
         self.keeper = LocalCoordinator(control, self.wanted(self.names))
-        self.catalog = ReplicatedCatalog(self.keeper)
+        self.catalog = ReplicatedCatalog(self.keeper, self.keeper.followers)
         self.keeper.retry_timeout_s = self.catalog.retry_timeout_s = _RETRY_TIMEOUT_S
 
     def wanted(self, names: tuple[ReplicaId, ...]) -> dict[PartitionId, tuple[ReplicaId, ...]]:
@@ -81,11 +83,11 @@ class ReplicaGroup:
 
 @asynccontextmanager
 async def open_group(
-    directory: Path, *, vfs: str | None = None, kept_bytes: int = 0
+    directory: Path, *, vfs: str | None = None, kept_bytes: int = 0, names: Sequence[str] = _NAMES
 ) -> AsyncIterator[ReplicaGroup]:
     """Open a group for the length of the block; stores that are left are closed."""
     async with SqliteControlStore.open(directory / "control.sqlite") as control:
-        group = ReplicaGroup(directory, control, vfs=vfs, kept_bytes=kept_bytes)
+        group = ReplicaGroup(directory, control, vfs=vfs, kept_bytes=kept_bytes, names=names)
         await group.start()
         jobs = asyncio.gather(group.keeper.run())
         try:

@@ -26,7 +26,7 @@ def install_models() -> None:
             "objstore.membership.health.voter_survey.METADATA_PARTITIONS": _PARTITIONS,
             # The catalog's files and logs
             "objstore.server.backends.single.CatalogStore": _single_catalog,
-            "objstore.server.backends.single.SqlCatalog": lambda _stores: None,
+            "objstore.server.backends.single.SingleCatalog": lambda _store: None,
             "objstore.server.backends.multidrive.NodeReplicas": catalog.StandaloneReplicas,
             "objstore.membership.local.catalog.CatalogNode": catalog.CatalogNodeModel,
             "objstore.membership.local.catalog.LocalReplicas": catalog.LocalReplicasModel,

@@ -94,9 +94,10 @@ def test_concurrent_local_reads_share_one_freshness_rpc_to_each_peer_needed_for_
 class SettledStore:
     """A catalog file whose replica of partition 0 is settled at this index."""
 
-    def __init__(self, log_index, voters_count):
-        voters = SimpleNamespace(voters=range(voters_count))
+    def __init__(self, log_index, voters_count, replica="d0", others=()):
+        voters = SimpleNamespace(voters=[replica, *others, *"abcd"][:voters_count])
         log = SimpleNamespace(is_settled=True, last_index=log_index, membership=voters)
+        log.replica, log.applied_index = replica, log_index
         self.settled = SettledReplicas()
         self.settled.update(SimpleNamespace(partition=0, log=log, behind=()))
 
@@ -120,6 +121,15 @@ def test_each_local_replica_at_the_newest_index_counts_for_the_majority(
     local = unpack(board.words[SERVING_WORD])
     assert (local.log_index, local.peers_needed) == (7, peers_needed)
     assert board.file(local.file).settled.get(0).log_index == 7
+
+
+def test_a_hard_disk_counts_for_the_majority_but_leaves_reads_to_a_catalog_drive():
+    board, disk = SettledBoard(), SettledStore(7, 3, "d0", ["cat-1"])
+    board.show([disk])
+    assert board.words[SERVING_WORD] == 0
+    board.show([disk, ssd := SettledStore(7, 3, "cat-1", ["d0"])])
+    local = unpack(board.words[SERVING_WORD])
+    assert (board.file(local.file), local.peers_needed) == (ssd, 0)
 
 
 def test_a_local_replica_stops_counting_before_its_log_changes():
