@@ -25,7 +25,7 @@ from objstore.metadata.catalog import (
     VersionsPage,
     VersionState,
 )
-from objstore.metadata.listing import KEY_END, Cursor, Position, start_after
+from objstore.metadata.listing import KEY_END, Position, start_after
 from objstore.metadata.pages import (
     CURRENT_PAGES,
     UPLOAD_PAGES,
@@ -71,6 +71,7 @@ from objstore.model.snapshots import SnapshotRow
 __all__ = ["SqlCatalog", "submit_to_each", "sum_usages"]
 
 P = TypeVar("P")
+_FileCursor = PartitionsCursor | SnapshotCursor
 
 _START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
 _FIRST_REPAIR: Final[RepairPosition] = (DataId(b""), -1)
@@ -464,7 +465,7 @@ class SqlCatalog:
         partitions: Sequence[PartitionId],
         scan: Scan,
         in_snapshot: Selection | None = None,
-    ) -> Cursor:
+    ) -> _FileCursor:
         reader = self._reader(partitions)
         if bucket.snapshot and in_snapshot is not None:
             return reader.snapshot_cursor(
@@ -473,7 +474,7 @@ class SqlCatalog:
         return PartitionsCursor(scan, reader, _numbers(reader, bucket, partitions))
 
     def _check_cursor(
-        self, bucket: BucketRecord, partitions: Sequence[PartitionId], cursor: Cursor
+        self, bucket: BucketRecord, partitions: Sequence[PartitionId], cursor: _FileCursor
     ) -> None:
         """After reading a listing page, check that the page is still valid.
 
@@ -482,10 +483,8 @@ class SqlCatalog:
         if isinstance(cursor, SnapshotCursor):
             cuts = self._reader(partitions).cuts(bucket.bucket_id, partitions, bucket.snapshot)
             is_valid = cuts == cursor.cuts
-        elif isinstance(cursor, PartitionsCursor) and cursor.rows_max:
-            is_valid = _numbers(cursor.reader, bucket, partitions) == cursor.numbers
         else:
-            return
+            is_valid = _numbers(cursor.reader, bucket, partitions) == cursor.numbers
         if not is_valid:
             raise DriveUnavailable("a replica was replaced during a listing")
 
