@@ -37,8 +37,6 @@ THREADS_MAX: Final = 64
 TURN_S: Final = 0.05
 """The time slice of a lookup. After it, the lookup gives up its thread when its coroutine next yields."""
 WATCH_EVERY_S: Final = 0.1
-TRIM_S: Final = 5.0
-"""How long a file's lanes must be empty before its additional connections are closed."""
 
 
 class _Turn:
@@ -139,16 +137,11 @@ class DiskLookups:
             if not lookup.future.done():
                 lane.free_count -= 1
                 self._running.add(lookup)
-                self._submit(partial(_take_turn, lookup), partial(self._end_turn, lookup))
-
-    def _submit(
-        self, work: Callable[[], None], on_end: Callable[[ThreadCall[None]], None] | None = None
-    ) -> None:
-        call = ThreadCall(work, on_end)
-        try:
-            self._threads.submit(call)
-        except RuntimeError:  # The process may start no thread.
-            call.run()
+                call = ThreadCall(partial(_take_turn, lookup), partial(self._end_turn, lookup))
+                try:
+                    self._threads.submit(call)
+                except RuntimeError:  # The process may start no thread.
+                    call.run()
 
     def _end_turn(self, lookup: _Lookup, _call: object) -> None:
         lane = lookup.lane
@@ -190,11 +183,12 @@ class DiskLookups:
             deadline = min(max(turn.moved_at, moved_at) + stall_s, turn.moved_at + limits.hung_s)
             if now > deadline + allowance_s:
                 self._give_up(lookup, file)
-        self._trim(now)
-        if self._lanes:
+        if self._running:
             self._watch_later()
         else:
             self._watched_by = None
+            self._lanes.clear()
+            self._moved_at.clear()
 
     def _give_up(self, lookup: _Lookup, file: DiskConnections) -> None:
         self._running.remove(lookup)
@@ -206,15 +200,6 @@ class DiskLookups:
         lookup.fail()
         for lane in (lookup.lane, *self._lanes.get(file, {}).values()):
             self._advance(lane)
-
-    def _trim(self, now: float) -> None:
-        busy = {lookup.lane.file for lookup in self._running}
-        for file in (self._lanes.keys() | self._moved_at.keys()) - busy:
-            if now > self._moved_at.get(file, 0.0) + TRIM_S:
-                self._lanes.pop(file, None)
-                self._moved_at.pop(file, None)
-                if file.has_surplus and file not in self._hung:
-                    self._submit(file.trim)
 
 
 def _take_turn(lookup: _Lookup) -> None:

@@ -48,22 +48,20 @@ class LookupKind(Enum):
 
 
 class DiskConnections:
-    """The connections to one catalog file that may wait for its drive. Any thread may borrow one."""
+    """The connections to one catalog file that may wait for its drive. Any thread may borrow one.
+
+    They stay open as long as the file. APSW holds the GIL while it closes one, so a hung mount would stop the whole process.
+    """
 
     def __init__(self, path: Path, first: apsw.Connection, *, is_cache_known: bool) -> None:
         self.is_cache_known = is_cache_known
         """Whether a lookup that comes here is known to need the drive."""
         self._path = path
         self._identity = _identity(path)
-        self._first = first
         self._is_closed = False
         self._idle: LifoQueue[apsw.Connection] = LifoQueue()
         first.pragma("cache_size", -DISK_CACHE_KIB)
         self._idle.put(first)
-
-    @property
-    def has_surplus(self) -> bool:
-        return self._idle.qsize() > 1
 
     def lend(self) -> apsw.Connection:
         """Return an idle connection or a new one. If none can be opened, wait for one. Raises `DriveUnavailable`."""
@@ -81,28 +79,13 @@ class DiskConnections:
         if self._is_closed:
             self.close()
 
-    def trim(self) -> None:
-        """Close the idle connections except the first."""
-        idle = self._take_idle()
-        if self._first in idle:
-            idle.remove(self._first)
-            self.take_back(self._first)
-        for connection in idle:
-            connection.close()
-
     def close(self) -> None:
         """Close the idle connections, and each of the others when it is returned."""
         self._is_closed = True
-        for connection in self._take_idle():
-            with suppress(apsw.ThreadingViolationError):
-                connection.close()
-
-    def _take_idle(self) -> list[apsw.Connection]:
-        idle = []
         with suppress(Empty):
             while True:
-                idle.append(self._idle.get_nowait())
-        return idle
+                with suppress(apsw.ThreadingViolationError):
+                    self._idle.get_nowait().close()
 
     def _open(self) -> apsw.Connection | None:
         """Return None if the process has no descriptors left, or if the path no longer names the files that are open."""
