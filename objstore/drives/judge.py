@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from objstore import timeouts
 from objstore.consensus import ReplicaId
 from objstore.drives.probes import probe_drive, probe_link, retest_drive
-from objstore.metadata.replicas.scheduling_lag import SchedulingLag
+from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.model.names import DriveId
 from objstore.replication.background import Background, Pending
 from objstore.storage.drive import Drive

@@ -20,7 +20,7 @@ from time import monotonic
 from typing import Any, Final, TypeVar, cast
 
 from objstore import timeouts
-from objstore.metadata.replicas.scheduling_lag import SchedulingLag
+from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.metadata.sqlite.shared_reader import ACCESS, Borrower, DiskConnections, LookupKind
 from objstore.model.errors import DriveUnavailable
 from objstore.sqlite.cached_reads import WouldBlock
@@ -31,7 +31,12 @@ __all__ = ["TURN_S", "WATCH_EVERY_S", "DiskLookups"]
 
 T = TypeVar("T")
 
-LANE_THREADS: Final = {LookupKind.POINT: 4, LookupKind.LISTING: 2, LookupKind.SCAN: 2}
+LANE_THREADS: Final = {
+    LookupKind.POINT: 4,
+    LookupKind.LISTING: 2,
+    LookupKind.SCAN: 2,
+    LookupKind.POLL: 1,
+}
 """The lookups of one file and process that run at once. More would hardly speed up a disk, but lengthen its queue."""
 THREADS_MAX: Final = 64
 TURN_S: Final = 0.05

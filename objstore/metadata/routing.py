@@ -85,11 +85,13 @@ def _routed(
     merge: PageKind[T] | Callable[[Sequence[T]], Any] = _concatenate,
     *,
     is_large: bool = False,
-    is_scan: bool = False,
+    kind: LookupKind | None = None,
 ) -> Callable[Concatenate[RoutedCatalog, P], Coroutine[Any, Any, T]]:
     """Wrap a `SqlCatalog` read method as a `RoutedCatalog` method, which passes its arguments by name to `_dispatch`."""
-    kind = LookupKind.SCAN if is_scan or route in _ROUTES_OF_JOBS else LookupKind.POINT
-    kind = LookupKind.LISTING if isinstance(merge, PageKind) else kind
+    if isinstance(merge, PageKind):
+        kind = LookupKind.LISTING
+    elif kind is None:
+        kind = LookupKind.SCAN if route in _ROUTES_OF_JOBS else LookupKind.POINT
     read = READS[method.__name__] = Read(method.__name__, route, merge, is_large, kind)
     _, *parameters = inspect.signature(method).parameters.values()
     names = [each.name for each in parameters]
@@ -115,7 +117,7 @@ class RoutedCatalog(ABC):
     list_uploads = _routed(SqlCatalog.list_uploads, Route.BUCKET, UPLOAD_PAGES, is_large=True)
     usage = _routed(SqlCatalog.usage, Route.BUCKET, sum_usages)
     partition_states = _routed(SqlCatalog.partition_states, Route.BUCKET)
-    size_samples = _routed(SqlCatalog.size_samples, Route.BUCKET, is_scan=True)
+    size_samples = _routed(SqlCatalog.size_samples, Route.BUCKET, kind=LookupKind.SCAN)
     versioning = _routed(SqlCatalog.versioning, Route.FIRST)
     changes = _routed(SqlCatalog.changes, Route.CURSORS, is_large=True)
     extents = _routed(SqlCatalog.extents, Route.WALK)
@@ -126,10 +128,10 @@ class RoutedCatalog(ABC):
     local_version_names = _routed(SqlCatalog.local_version_names, Route.LOCAL)
     local_tombstones = _routed(SqlCatalog.local_tombstones, Route.LOCAL)
     local_tombstone_names = _routed(SqlCatalog.local_tombstone_names, Route.LOCAL)
-    garbage = _routed(SqlCatalog.garbage, Route.LOCAL)
-    repairs = _routed(SqlCatalog.repairs, Route.LOCAL)
-    change_logs = _routed(SqlCatalog.change_logs, Route.LOCAL)
-    due = _routed(SqlCatalog.due, Route.LOCAL)
+    garbage = _routed(SqlCatalog.garbage, Route.LOCAL, kind=LookupKind.POLL)
+    repairs = _routed(SqlCatalog.repairs, Route.LOCAL, kind=LookupKind.POLL)
+    change_logs = _routed(SqlCatalog.change_logs, Route.LOCAL, kind=LookupKind.POLL)
+    due = _routed(SqlCatalog.due, Route.LOCAL, kind=LookupKind.POLL)
 
     @abstractmethod
     def _dispatch(self, read: Read, arguments: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:

@@ -170,7 +170,7 @@ class ReplicatedCatalog(RoutedCatalog):
                 return ()
             return await self._reads.change_logs()
 
-        return await self._read((), read, LookupKind.SCAN)
+        return await self._read((), read, LookupKind.POLL)
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
         """Return the lifecycle rule evaluations that are scheduled at or before `until`.
@@ -184,7 +184,7 @@ class ReplicatedCatalog(RoutedCatalog):
                 return ()
             return await self._reads.due(lane=lane, until=until, limit=limit)
 
-        return await self._read((), read, LookupKind.SCAN)
+        return await self._read((), read, LookupKind.POLL)
 
     async def read_partitions(
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]

@@ -41,10 +41,10 @@ from objstore.metadata.replicas.offline import OfflineReplicas
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.replicas.plan import with_majority_in
 from objstore.metadata.replicas.probe import probe_file
-from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.metadata.replicas.statistics import ReplicaStatistics, replica_statistics
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.trust import ReplicaTrust, is_unreadable
+from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.stores import Store
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull

@@ -28,7 +28,7 @@ import apsw
 
 from objstore import timeouts
 from objstore.metadata.disk_lookups import TURN_S, WATCH_EVERY_S, DiskLookups
-from objstore.metadata.replicas.scheduling_lag import SchedulingLag
+from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.shared_reader import ACCESS, LookupKind
 from objstore.metadata.stores import Store

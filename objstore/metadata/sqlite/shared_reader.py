@@ -3,7 +3,7 @@
 A lookup is first an *attempt*, which may use only cached pages. If that fails with `WouldBlock`, `objstore.metadata.disk_lookups`
 repeats it on a thread, with a borrowed connection.
 
-Some filesystems cannot tell what is cached: ZFS, tmpfs, FUSE, and all those of macOS and Windows. There only point lookups are
+Some filesystems cannot tell what is cached: ZFS, tmpfs, FUSE, and all those of macOS and Windows. There only short lookups are
 attempted. After one has taken as long as a seek, none is attempted for a while, which bounds the share of time that they block.
 """
 
@@ -45,6 +45,11 @@ class LookupKind(Enum):
     POINT = auto()
     LISTING = auto()
     SCAN = auto()
+    POLL = auto()
+    """A job's periodic read of its queue, which is short and usually cached."""
+
+
+_SHORT: Final = (LookupKind.POINT, LookupKind.POLL)
 
 
 class DiskConnections:
@@ -171,7 +176,7 @@ class SharedReader(CatalogReader):
         return self._cached
 
     def _may_attempt(self, kind: LookupKind) -> bool:
-        is_due = kind is LookupKind.POINT and monotonic() >= self._paused_until
+        is_due = kind in _SHORT and monotonic() >= self._paused_until
         return is_due or self._cached.in_transaction
 
     def _execute(self, statement: str, terms: apsw.Bindings | None = None) -> apsw.Cursor:

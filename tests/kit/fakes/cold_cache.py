@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -25,7 +27,7 @@ class ColdCache:
         self.calls: list[tuple[str, Path, object]] = []
         """The calls of `find` and `scan_current` that went to a disk, each with its file, and its key or its start."""
         self.held: Counter[str] = Counter()
-        self.holds = lambda _name, _path: False
+        self.holds: Callable[[str, Path], bool] = lambda _name, _path: False
         """Chooses the calls that wait for `release`."""
         self._released = threading.Event()
         self._lock = threading.Lock()
@@ -46,10 +48,10 @@ class ColdCache:
         self.hits_left -= self.hits_left > 0
         return machine.read_into(descriptor, buffer, offset)
 
-    def _watched(self, name: str, place: int):
+    def _watched(self, name: str, place: int) -> Callable[..., Any]:
         original = getattr(CatalogReader, name)
 
-        def call(reader, *args, **kwargs):
+        def call(reader: CatalogReader, *args: Any, **kwargs: Any) -> Any:
             if isinstance(ACCESS.get(), Borrower):
                 self.calls.append((name, reader.path, args[place]))
                 if self.holds(name, reader.path):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from objstore.metadata.replicas.scheduling_lag import WAITS_PER_OPERATION, SchedulingLag
+from objstore.metadata.scheduling_lag import WAITS_PER_OPERATION, SchedulingLag
 
 
 def test_scheduling_lag_extends_the_drive_timeout_and_decays():
