@@ -1,12 +1,7 @@
-"""The CPU, memory and task limits of this process, from the kernel and from control groups (cgroups) of both versions.
-
-A cgroup is also bound by the limits of its ancestors, so the lowest limit on the path to the root applies.
-"""
+"""The CPU, memory and task limits of this process, from the kernel and from control groups (cgroups) of both versions."""
 
 from __future__ import annotations
 
-import os
-import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +9,14 @@ from threading import Event, Thread
 from typing import Final, NamedTuple
 
 from objstore import machine
+from objstore.cgroups import (
+    GROUPS,
+    OWN_GROUPS,
+    cgroup_directories,
+    cgroup_limits,
+    cgroup_words,
+    memory_limit,
+)
 from objstore.model.limits import KIB
 from objstore.model.startup import StartupError
 
@@ -26,11 +29,6 @@ __all__ = [
     "resource_limits",
 ]
 
-_GROUPS: Final = Path("/sys/fs/cgroup")
-_OWN_GROUPS: Final = Path("/proc/self/cgroup")
-_MEMINFO: Final = Path("/proc/meminfo")
-_UNLIMITED: Final = 1 << 50
-"""For no limit, cgroup v1 has -1 or a number above this one, and cgroup v2 has `max`."""
 THREADS_ALONE: Final = 5
 """The threads that every process needs."""
 THREADS_A_DIRECTORY: Final = 4
@@ -46,32 +44,17 @@ class ResourceLimits(NamedTuple):
     """Processes and threads; None if they are not limited."""
 
 
-def resource_limits(groups: Path = _GROUPS, own: Path = _OWN_GROUPS) -> ResourceLimits:
+def resource_limits(groups: Path = GROUPS, own: Path = OWN_GROUPS) -> ResourceLimits:
     """Return the current limits. A limit that cannot be read is ignored."""
-    tasks = [*_limits(_directories("pids", groups, own), "pids.max"), *machine.soft_limits("NPROC")]
+    tasks = [
+        *cgroup_limits(cgroup_directories("pids", groups, own), "pids.max"),
+        *machine.soft_limits("NPROC"),
+    ]
     return ResourceLimits(
-        cpus=min([machine.usable_cpus(), *_cpu_quotas(_directories("cpu", groups, own))]),
+        cpus=min([machine.usable_cpus(), *_cpu_quotas(cgroup_directories("cpu", groups, own))]),
         memory_bytes=memory_limit(groups, own) or machine.physical_bytes(),
         tasks=min(tasks, default=None),
     )
-
-
-def memory_limit(
-    groups: Path = _GROUPS, own: Path = _OWN_GROUPS, meminfo: Path = _MEMINFO
-) -> int | None:
-    """Return the memory limit in bytes, or None if none is below the machine's memory.
-
-    Above `memory.high`, processes nearly stand still. The limit of an LXC container is on a cgroup that it does not see, and
-    shows only in `/proc/meminfo`.
-    """
-    directories = _directories("memory", groups, own)
-    limits = [*_limits(directories, "memory.max", "memory.high", "memory.limit_in_bytes")]
-    limits += [int(kib) * KIB for kib in re.findall(r"MemTotal:\s+(\d+)", _read(meminfo))]
-    for directory in _directories("memory", groups, own):
-        limits += map(
-            int, re.findall(r"hierarchical_memory_limit (\d+)", _read(directory / "memory.stat"))
-        )
-    return min((one for one in limits if 0 < one < machine.physical_bytes()), default=None)
 
 
 def address_space_limit() -> int | None:
@@ -89,43 +72,14 @@ def limit_notices() -> Iterator[str]:
 
 def _cpu_quotas(directories: Iterator[Path]) -> Iterator[float]:
     for directory in directories:
-        words = _words(directory / "cpu.max") or [
-            *_words(directory / "cpu.cfs_quota_us"),
-            *_words(directory / "cpu.cfs_period_us"),
+        words = cgroup_words(directory / "cpu.max") or [
+            *cgroup_words(directory / "cpu.cfs_quota_us"),
+            *cgroup_words(directory / "cpu.cfs_period_us"),
         ]
         with suppress(ValueError):
             quota, period = map(int, words)
             if quota > 0 and period > 0:
                 yield quota / period
-
-
-def _limits(directories: Iterator[Path], *names: str) -> Iterator[int]:
-    words = (
-        word for directory in directories for name in names for word in _words(directory / name)
-    )
-    return (int(word) for word in words if word.isdecimal() and int(word) < _UNLIMITED)
-
-
-def _directories(controller: str, groups: Path, own: Path) -> Iterator[Path]:
-    """Yield the directories of this process's cgroup and of its ancestors. In a container, only the top one may exist."""
-    for line in _read(own).splitlines():
-        _, controllers, path = line.split(":", 2)
-        if controllers and controller not in controllers.split(","):
-            continue
-        top = groups / controller if controllers else groups
-        group = top / path.lstrip("/")
-        yield from (one for one in (group, *group.parents) if one.is_relative_to(top))
-
-
-def _words(file: Path) -> list[str]:
-    return _read(file).split()
-
-
-def _read(file: Path) -> str:
-    try:
-        return os.fsdecode(file.read_bytes())
-    except OSError:
-        return ""
 
 
 def require_threads(directories: int) -> None:
