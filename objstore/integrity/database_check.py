@@ -28,6 +28,7 @@ from objstore.model.startup import StartupError
 from objstore.model.versioned import verified_payload
 from objstore.sqlite.file import OBSTACLES, open_reader
 from objstore.sqlite.long_read import LongReadStopped, long_read
+from objstore.sqlite.prefetch import prefetching_vfs
 
 __all__ = ["DatabaseCheck", "check_databases"]
 
@@ -137,15 +138,16 @@ def _choose_replicas(
 
 def _read_catalog(path: Path, layout: StoreLayout) -> tuple[dict[PartitionId, _Replica], str, bool]:
     """Return the replicas in a catalog file, the fault of its structure, and whether every step ran to its end."""
+    structure, is_finished = "", False
+    walker = open_catalog_reader(path, vfs=prefetching_vfs(path))
+    with closing(walker), suppress(LongReadStopped), long_read(walker):
+        structure, is_finished = _integrity_fault(walker), True
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         replicas = {PartitionId(int(number)): _Replica(int(index)) for number, index in cursors}
         has_log = connection.table_exists("main", "replicas")
         for partition, end in (log_ends(connection) if has_log else {}).items():
             replicas.setdefault(partition, _Replica()).logged = end.entry
-        structure, is_finished = "", False
-        with suppress(LongReadStopped), long_read(connection):
-            structure, is_finished = _integrity_fault(connection), True
         for partition, replica in replicas.items():
             if structure:
                 replica.add(DamagedRow(structure))

@@ -8,19 +8,22 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from itertools import islice
 from typing import Final, NamedTuple
 
 import msgspec
 
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
-from objstore.model.names import DriveId
+from objstore.model.names import DriveId, origin_of
 from objstore.model.objects import Extent
 from objstore.replication.locations import ShardLocations, located, shard_ids
 from objstore.storage import ShardId
 
-__all__ = ["DriveFindings", "ExtentCheck", "ShardPlace", "shard_places"]
+__all__ = ["DriveFindings", "ExtentCheck", "ShardPlace", "in_disk_order", "shard_places"]
 
 SHARDS_NAMED_MAX: Final = 1_000
+SORTED_EXTENTS_MAX: Final = 100_000
+"""They take about 10 MB."""
 
 
 class DriveFindings(msgspec.Struct):
@@ -65,6 +68,19 @@ class ShardPlace(NamedTuple):
     shard: ShardId
     slot: DriveId | None
     """None if the extent's record lists the shard as lost."""
+
+
+def in_disk_order(extents: Iterator[Extent]) -> Iterator[Extent]:
+    """Sort batches of extents by the data ID of their files. Filesystems place files roughly in the order of their creation."""
+    encode, decode = (
+        msgspec.msgpack.encode,
+        msgspec.msgpack.Decoder(tuple[bytes, int, Extent]).decode,
+    )
+    while batch := sorted(
+        encode((*origin_of(one.data_id, one.part), one))
+        for one in islice(extents, SORTED_EXTENTS_MAX)
+    ):
+        yield from (decode(one)[2] for one in batch)
 
 
 def shard_places(locations: ShardLocations, extent: Extent, block: int) -> list[ShardPlace]:

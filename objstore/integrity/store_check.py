@@ -22,7 +22,7 @@ from objstore.drives.read_only import read_files, require_unchanged
 from objstore.drives.root_key_copies import inspect_root_keys
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.database_check import check_databases
-from objstore.integrity.extent_check import DriveFindings, ExtentCheck
+from objstore.integrity.extent_check import DriveFindings, ExtentCheck, in_disk_order
 from objstore.integrity.remedies import CONTROL_STEP, REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.integrity.store_reader import (
     Losses,
@@ -220,7 +220,7 @@ def _check_objects(
             checked.problem = checked.problem or f"its {CATALOG_FILE_NAME} cannot be read"
     for walk in catalog_walks(directories, databases.applied):
         try:
-            losses += walk.losses(layout, is_readable)
+            losses += walk.losses(layout, is_readable, in_disk_order)
         except (ObjstoreError, OSError, *READ_ERRORS) as error:
             # A running server can replace its catalog file at any time.
             files[walk.drive].problem = str(error)

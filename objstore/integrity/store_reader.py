@@ -35,7 +35,7 @@ from objstore.metadata.replicas.unapplied import read_unapplied
 from objstore.metadata.sqlite.extent_owners import Owner, owners_of
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
 from objstore.metadata.sqlite.row_scan import scan_partition
 from objstore.metadata.sqlite.superseded import DamageHistory, snapshots_of
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, is_catalog_drive
@@ -48,6 +48,7 @@ from objstore.replication.data_rings import DataRings
 from objstore.service.registry import read_buckets
 from objstore.sqlite.file import OBSTACLES
 from objstore.sqlite.long_read import LongReadStopped
+from objstore.sqlite.prefetch import prefetching_vfs
 from objstore.survey import HANGS, hangs
 
 __all__ = [
@@ -209,10 +210,15 @@ class CatalogWalk:
         """Yield every extent that an object or a part can refer to once the store has started from these files."""
         return read_unapplied(self.path, self.partitions, self.logs).with_applied(self._applied())
 
-    def losses(self, layout: StoreLayout, is_readable: Callable[[Extent], bool]) -> Losses:
+    def losses(
+        self,
+        layout: StoreLayout,
+        is_readable: Callable[[Extent], bool],
+        order: Callable[[Iterator[Extent]], Iterator[Extent]] = iter,
+    ) -> Losses:
         """Call `is_readable` for each of the `extents`, and name the objects and uploads for which it fails."""
         unapplied = read_unapplied(self.path, self.partitions, self.logs)
-        extents = unapplied.with_applied(self._applied())
+        extents = order(unapplied.with_applied(self._applied()))
         lost = {extent.data_id for extent in extents if not is_readable(extent)}
         if not lost:
             return Losses()
@@ -229,10 +235,10 @@ class CatalogWalk:
         return losses
 
     def _applied(self) -> Iterator[Extent]:
-        with closing(CatalogReader(self.path)) as reader:
+        with closing(open_catalog_reader(self.path, vfs=prefetching_vfs(self.path))) as connection:
             for partition in self.partitions:
                 try:
-                    yield from _extents_in(reader, partition)
+                    yield from _extents_in(connection, partition)
                 except (Corrupt, apsw.CorruptError, ValueError, TypeError):
                     yield from self._salvaged(partition)
 
@@ -242,11 +248,13 @@ class CatalogWalk:
             yield from (f for f in scan_partition(connection, partition) if isinstance(f, Extent))
 
 
-def _extents_in(reader: CatalogReader, partition: PartitionId) -> Iterator[Extent]:
+def _extents_in(connection: apsw.Connection, partition: PartitionId) -> Iterator[Extent]:
     position: ReferencePosition | None = None
     while True:
-        found, position = reader.extents(partition, position, _BATCH)
-        yield from found
+        found, position = read_references(
+            connection.execute, partition, position, _BATCH, with_garbage=False
+        )
+        yield from (reference.extent for reference in found)
         if position is None:
             return
 

@@ -14,6 +14,7 @@ from objstore.machine.platforms import C_LIBRARY, is_linux
 
 __all__ = [
     "is_copy_on_write",
+    "is_in_memory",
     "is_zfs",
     "locks_exclude",
     "reports_errors_at_sync",
@@ -46,6 +47,11 @@ def is_copy_on_write(directory: Path) -> bool:
     kind, inodes = _kind_and_inodes(directory)
     # An overlay reports the figures of its upper layer, and btrfs counts no inodes.
     return kind in _COPY_ON_WRITE or (kind == _OVERLAY and not inodes) or is_zfs(directory)
+
+
+def is_in_memory(directory: Path) -> bool:
+    """Return whether the files of a directory take memory instead of space on a drive."""
+    return _mount(directory).kind in {"tmpfs", "ramfs"}
 
 
 def is_zfs(directory: Path) -> bool:

@@ -9,11 +9,12 @@ import struct
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-__all__ = ["PARSE_ERRORS", "Cell", "Layout", "Row", "parse_page"]
+__all__ = ["PARSE_ERRORS", "Cell", "Layout", "Row", "children_of", "parse_page"]
 
 PARSE_ERRORS: Final = (ValueError, IndexError, struct.error)
 
 _INTERIOR: Final = 0x02
+_ROWID_INTERIOR: Final = 0x05
 _LEAF: Final = 0x0A
 _FIXED_BYTES: Final = (0, 1, 2, 3, 4, 6, 8, 8, 0, 0)
 """The size of a value of each serial type below 10."""
@@ -61,6 +62,14 @@ class Cell(NamedTuple):
     overflow: int
 
 
+def children_of(data: bytes) -> list[int]:
+    """Return the children of a page of any B-tree, in key order. Raises one of `PARSE_ERRORS`."""
+    if data[0] not in {_INTERIOR, _ROWID_INTERIOR}:
+        return []
+    pointers = struct.unpack_from(f">{int.from_bytes(data[3:5], 'big')}H", data, 12)
+    return [int.from_bytes(data[at : at + 4], "big") for at in (*pointers, 8)]
+
+
 def parse_page(data: bytes, columns_count: int) -> tuple[list[Cell], list[int]]:
     """Return the cells of a page and its children, in key order. Raises one of `PARSE_ERRORS` if it is not of such a table."""
     if data[0] not in {_INTERIOR, _LEAF}:
@@ -68,10 +77,8 @@ def parse_page(data: bytes, columns_count: int) -> tuple[list[Cell], list[int]]:
     is_leaf, page_bytes = data[0] == _LEAF, len(data)
     count = int.from_bytes(data[3:5], "big")
     local_max = (page_bytes - 12) * 64 // 255 - 23
-    cells, children = [], []
+    cells = []
     for pointer in struct.unpack_from(f">{count}H", data, 8 if is_leaf else 12):
-        if not is_leaf:
-            children.append(int.from_bytes(data[pointer : pointer + 4], "big"))
         size, start = _varint(data, pointer if is_leaf else pointer + 4)
         layout = _layout(data[start : start + data[start]])
         local, overflow = size, 0
@@ -84,9 +91,7 @@ def parse_page(data: bytes, columns_count: int) -> tuple[list[Cell], list[int]]:
         if not is_whole or layout.offsets[-1] != size or len(layout.types) != columns_count:
             raise ValueError("not a row of this table")
         cells.append(Cell(layout, start, local, overflow))
-    if not is_leaf:
-        children.append(int.from_bytes(data[8:12], "big"))
-    return cells, children
+    return cells, children_of(data)
 
 
 @lru_cache(maxsize=2048)
@@ -107,4 +112,6 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
     value = 0
     while (byte := data[at]) >= _MORE:
         value, at = (value | byte - _MORE) << 7, at + 1
+        if value >> 56:
+            raise ValueError("the number is too large")
     return value | byte, at + 1

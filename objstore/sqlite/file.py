@@ -258,7 +258,7 @@ def open_reader(path: Path, *, cache_kib: int, vfs: str | None = None) -> apsw.C
     check_library()
     path = overlaid(path)
     _OPENED.add(path)
-    connect = partial(_connect_reader, path, vfs_of(path) or vfs, cache_kib)
+    connect = partial(_connect_reader, path, vfs or vfs_of(path), cache_kib)
     in_memory = not vfs_of(path) and needs_memory_index(path)
     if in_memory or Path(f"{path}-shm").exists() or (_has_inodes(path) and _has_space(path)):
         with suppress(apsw.FullError):

@@ -37,6 +37,8 @@ class PageFile:
         self._identity: os.stat_result | None = None
         self._offset = 0
         self.page_bytes = 0
+        self.merged_gap_bytes = _MERGED_GAP_BYTES
+        """Unwanted pages up to this size are read to save a call. They take room in the page cache."""
         self.cost_bytes = 0
         """The bytes that were read or passed over, and `SEEK_BYTES` for each longer jump."""
 
@@ -59,7 +61,7 @@ class PageFile:
 
     def runs(self, pages: Sequence[int]) -> Iterator[Sequence[int]]:
         """Split ascending page numbers into the groups that one `read` takes."""
-        gap, span = 1 + _MERGED_GAP_BYTES // self.page_bytes, _READ_BYTES_MAX // self.page_bytes
+        gap, span = 1 + self.merged_gap_bytes // self.page_bytes, _READ_BYTES_MAX // self.page_bytes
         first = 0
         for at in range(1, len(pages) + 1):
             is_end = at == len(pages)

@@ -428,8 +428,8 @@ def test_the_comparison_waits_for_a_replica_that_is_behind(store, monkeypatch):
     monkeypatch.setattr(replicas, "_ATTEMPTS_MAX", 6)
     read_slice, reads = rows.read_slice, []
 
-    def lagging(connection, request):
-        found = read_slice(connection, request)
+    def lagging(connection, request, ahead):
+        found = read_slice(connection, request, ahead)
         if directories[0].name in connection.filename.split("/"):
             reads.append(request)
             found.applied, found.digest = 0, b"older rows"

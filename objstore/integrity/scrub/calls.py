@@ -121,6 +121,8 @@ class SliceRequest(Struct, frozen=True):
     """Limits the scan to one bucket."""
     extent_bytes_max: int = 1
     """The slice ends when its extents reach this size."""
+    scan_id: int = 0
+    """If not 0, the replica reads ahead for the requests with the same ID, and may defer. Release 0.5.0 ignores it."""
 
 
 class RowFault(Struct, frozen=True, kw_only=True):
@@ -149,6 +151,8 @@ class RowSlice(Struct, kw_only=True):
     inline_bytes: int = 0
     saved_bytes: int = 0
     """What compression saves in these rows. The progress of a pass counts original bytes."""
+    is_deferred: bool = False
+    """The replica has done a step of reading ahead instead, and the request must be repeated."""
 
 
 class RowAddress(Struct, frozen=True):

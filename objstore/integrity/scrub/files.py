@@ -8,6 +8,7 @@ from typing import Any, Final
 import apsw
 
 from objstore import machine
+from objstore.cgroups import spare_memory_bytes
 from objstore.integrity.scrub.calls import FileResult, PartitionSummary
 from objstore.metadata.replicas.trust import is_damage
 from objstore.metadata.sqlite.row_verifier import verify_counters, verify_structure
@@ -20,7 +21,11 @@ __all__ = ["check_range", "damage_cause", "summarize"]
 
 _RANGE_BYTES: Final = 8 * MIB
 _FULL_CHECK_BYTES_MAX: Final = 256 * MIB
-"""SQLite's integrity check cannot be throttled and blocks WAL checkpoints. For a larger file it covers only `_SMALL_TABLES`."""
+"""SQLite's integrity check cannot be throttled and blocks WAL checkpoints. For a larger file it covers only `_SMALL_TABLES`.
+
+The same holds for a file that exceeds the page cache, because the check would seek for each page.
+"""
+_CACHED_BYTES_MIN: Final = 16 * MIB
 _SMALL_TABLES: Final = ("sqlite_schema", "partitions", "shards", "replicas")
 _UNREADABLE: Final = (apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_CORRUPTFS)
 
@@ -77,8 +82,9 @@ def check_range(connection: apsw.Connection, offset: int) -> FileResult:
     if read_bytes and offset + read_bytes < size:
         return FileResult(read_bytes=read_bytes, is_last=False)
     small = [name for name in _SMALL_TABLES if connection.table_exists("main", name)]
-    for table in [""] if size <= _FULL_CHECK_BYTES_MAX else small:
+    is_full = size <= min(_FULL_CHECK_BYTES_MAX, max(_CACHED_BYTES_MIN, spare_memory_bytes()))
+    for table in [""] if is_full else small:
         verify_structure(connection, table)
-    if size <= _FULL_CHECK_BYTES_MAX and not connection.table_exists("main", "replicas"):
+    if is_full and not connection.table_exists("main", "replicas"):
         verify_counters(connection)  # Replicas are compared instead.
     return FileResult(read_bytes=read_bytes)

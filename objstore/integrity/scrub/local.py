@@ -17,10 +17,12 @@ from objstore.integrity.scrub.parts import ScrubParts
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS, WRONG_INLINE_ID
 from objstore.metadata.sqlite.superseded import snapshots_of
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import BucketId, DriveId
+from objstore.storage.layout import TMP_NAME
 
 __all__ = ["LocalScrub"]
 
@@ -28,6 +30,9 @@ T = TypeVar("T")
 
 _TIMEOUT_S: Final = 600.0
 _WRITE_TIMEOUT_S: Final = 30.0
+_KEPT_S: Final = 120.0
+"""How long what was read ahead is kept without a request. This exceeds the longest pause of the throttle."""
+_READERS: Final = 4
 
 
 class LocalScrub:
@@ -37,6 +42,7 @@ class LocalScrub:
         self._sites = parts.sites
         self._host = parts.host
         self._writer = parts.writer
+        self._aheads: dict[tuple[DriveId, int], tuple[ReadAhead, asyncio.TimerHandle]] = {}
         self.handlers: dict[str, Callable[[Any], Awaitable[Any]]] = {
             calls.SURVEY.name: self._survey,
             calls.CHECK_FILE.name: self._check_file,
@@ -73,7 +79,7 @@ class LocalScrub:
 
     async def _read_slice(self, request: calls.SliceRequest) -> calls.RowSlice:
         try:
-            found = await self._read(request.drive, partial(rows.read_slice, request=request))
+            found = await self._read_rows(request)
         except CorruptRecord as error:
             cause = f"partition {request.partition} cannot be read: {error.message}"
             fault = calls.RowFault(cause=cause, subject=calls.Subject(), hides_rows=True)
@@ -92,6 +98,22 @@ class LocalScrub:
                         )
                 except TimeoutError as error:
                     raise DriveUnavailable("the catalog does not respond") from error
+        return found
+
+    async def _read_rows(self, request: calls.SliceRequest) -> calls.RowSlice:
+        """A request takes what was read ahead out of `_aheads`, so that no two threads use it."""
+        name, ahead = (request.drive, request.scan_id), None
+        if name in self._aheads:
+            ahead, expiry = self._aheads.pop(name)
+            expiry.cancel()
+        elif request.scan_id:
+            folders = (s.directory / TMP_NAME for s in self._sites if s.drive_id == request.drive)
+            ahead = ReadAhead(_READERS, next(folders, None))
+        read = partial(rows.read_slice, request=request, ahead=ahead)
+        found = await self._read(request.drive, read)
+        if ahead is not None and (found.is_deferred or found.end) and name not in self._aheads:
+            expiry = asyncio.get_running_loop().call_later(_KEPT_S, self._aheads.pop, name)
+            self._aheads[name] = ahead, expiry
         return found
 
     async def _read_row(self, address: calls.RowAddress) -> calls.RowCopy:

@@ -14,6 +14,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from secrets import randbits
 from typing import Final
 
 import msgspec
@@ -64,6 +65,7 @@ class ReplicaScrub:
         self._record = record
         self._report = report
         self._throttle = throttle
+        self._scan_id = 1 + randbits(62)
 
     def note_unverified(self, drive: DriveId, reason: str) -> None:
         self._record.skip(f"a catalog replica was not verified: {reason}")
@@ -128,7 +130,7 @@ class ReplicaScrub:
         slices: dict[DriveId, RowSlice] = {}
 
         async def read(drive: DriveId) -> None:
-            own = msgspec.structs.replace(request, drive=drive)
+            own = msgspec.structs.replace(request, drive=drive, scan_id=self._scan_id)
             try:
                 slices[drive] = await self._nodes.call(drive, calls.READ_SLICE, own)
             except ObjstoreError as error:
@@ -141,6 +143,11 @@ class ReplicaScrub:
                 await self._throttle.wait(_CATCH_UP_S)
             slices.clear()
             await asyncio.gather(*map(read, survey.holders(request.partition)))
+            while deferred := [drive for drive, one in slices.items() if one.is_deferred]:
+                await self._throttle.step()
+                for drive in deferred:
+                    del slices[drive]
+                await asyncio.gather(*map(read, deferred))
             await self._throttle.step(max((s.inline_bytes for s in slices.values()), default=0))
             newest = max(slices.values(), key=lambda one: one.applied, default=RowSlice())
             indexes.add(newest.applied)

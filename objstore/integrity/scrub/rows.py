@@ -34,6 +34,7 @@ from objstore.integrity.scrub.calls import (
 )
 from objstore.integrity.scrub.files import damage_cause
 from objstore.metadata.sqlite.extent_owners import Owner
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_verifier import (
     OBJECT_TABLES,
     READ_ERRORS,
@@ -109,12 +110,16 @@ class _SliceScan:
         self._digest = xxhash.xxh3_128()
         self._encode = msgspec.msgpack.Encoder().encode
         self._rows = self._extent_bytes = 0
+        self._has_versions = False
         self._slice = RowSlice(applied=replica.applied)
 
     def run(self) -> RowSlice:
         request, result = self._request, self._slice
         for position, scope in self._replica.scopes(request.after, request.bucket_id):
             try:
+                # Reading ahead for a later table would discard what a repeated request needs.
+                if not (self._has_versions or self._replica.prepare(scope, position.key)):
+                    return RowSlice(is_deferred=True)
                 key = self._scan(scope, position)
             except READ_ERRORS as error:
                 cause = f"the table {scope.table.name} cannot be read: {damage_cause(error)}"
@@ -135,6 +140,7 @@ class _SliceScan:
         """Verify rows until the slice is full, and return the last key. Return None at the end of the table."""
         for row, key, result in self._replica.scan(scope, start.key):
             self._rows += 1
+            self._has_versions |= ReadAhead.covers(scope.table.name)
             if isinstance(result, Verified):
                 self._add(scope, row, result)
                 if key and self._is_full:
@@ -194,15 +200,19 @@ class _SliceScan:
         self._note_multipart(scope, row, intact_version(row))
 
 
-def _read_replica(connection: apsw.Connection, partition: int) -> _Replica:
+def _read_replica(
+    connection: apsw.Connection, partition: int, ahead: ReadAhead | None = None
+) -> _Replica:
     """The transaction ends when the caller closes the connection."""
     connection.execute("BEGIN")
-    return _Replica(connection, partition)
+    return _Replica(connection, partition, ahead)
 
 
-def read_slice(connection: apsw.Connection, request: SliceRequest) -> RowSlice:
+def read_slice(
+    connection: apsw.Connection, request: SliceRequest, ahead: ReadAhead | None = None
+) -> RowSlice:
     """Verify the next rows. Raises one of `READ_ERRORS` if the partition cannot be read at all."""
-    return _SliceScan(_read_replica(connection, request.partition), request).run()
+    return _SliceScan(_read_replica(connection, request.partition, ahead), request).run()
 
 
 def read_row(connection: apsw.Connection, address: RowAddress) -> RowCopy:

@@ -17,6 +17,7 @@ from objstore.machine import ThreadPool
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import read_slices, verify
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.names import PartitionId
 from objstore.rpc.client import RemoteNode
@@ -56,7 +57,7 @@ class _Scan:
         started_s = monotonic()
         try:
             with closing(open_catalog_reader(path)) as connection:
-                for piece in read_slices(connection, partition):
+                for piece in read_slices(connection, partition, ReadAhead(readers=4)):
                     verify(piece)
                     if monotonic() > self.expires_at:
                         return False

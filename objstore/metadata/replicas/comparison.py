@@ -21,6 +21,7 @@ import apsw
 from objstore.metadata.replicas.log import LogEnd, has_first_entry, log_ends
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import SliceDigest, read_slices
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.metadata.sqlite.superseded import DamageHistory
@@ -112,7 +113,7 @@ def _digest(connection: apsw.Connection, partition: PartitionId) -> ReplicaReadi
     try:
         row: Any = connection.execute(f"{_CURSORS} AND partition=?", (partition,)).fetchone()
         with long_read(connection):
-            for piece in read_slices(connection, partition):
+            for piece in read_slices(connection, partition, ReadAhead()):
                 digest.add(piece)
     finally:
         if connection.in_transaction:

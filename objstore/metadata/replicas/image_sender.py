@@ -37,9 +37,11 @@ from objstore.metadata.replicas.image_transfer import (
 )
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_changes import ChangedRows, RowChanges
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
+from objstore.storage.layout import TMP_NAME
 
 __all__ = ["ImageSender", "ImageSource"]
 
@@ -241,7 +243,8 @@ class ImageSender:
             if earlier is not None and is_recent:
                 self._unfinished[copy].transfers = earlier.transfers
         copy_id = (self._source.replica, next(_NUMBERS))
-        transfer = ImageTransfer(partition, copy_id, partial(self._transport.target, target))
+        ahead = ReadAhead(TRANSFERS_MAX, self._source.path.parent / TMP_NAME)
+        transfer = ImageTransfer(partition, copy_id, partial(self._transport.target, target), ahead)
         self._running[copy] = _Running(
             transfer, open_catalog_reader(self._source.path), target_index
         )
@@ -267,7 +270,8 @@ class ImageSender:
         if transfer.rounds:
             self._image_indexes[copy] = running.point.index
         changed_rows = sum(map(len, changed.values()))
-        if 2 * changed_rows > transfer.sent_rows - running.rows_before:
+        is_outpaced = 2 * changed_rows > transfer.sent_rows - running.rows_before
+        if is_outpaced and not transfer.was_reading_ahead:
             running.pause_s = min(PAUSE_S_MAX, max(PAUSE_S_MIN, 2 * running.pause_s))
         else:
             running.pause_s = running.pause_s / 2 if running.pause_s > PAUSE_S_MIN else 0.0

@@ -15,6 +15,7 @@ import apsw
 
 from objstore.metadata.replicas.image_receiver import ImageReceiver
 from objstore.metadata.sqlite.partition_rows import (
+    PAUSE,
     CopyId,
     PartitionScan,
     Removal,
@@ -22,6 +23,7 @@ from objstore.metadata.sqlite.partition_rows import (
     SliceDigest,
     verify,
 )
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_changes import ChangedRows
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError
 from objstore.model.names import PartitionId
@@ -51,6 +53,7 @@ class ImageTransfer:
         partition: PartitionId,
         copy: CopyId,
         find_receiver: Callable[[], ImageReceiver | None],
+        ahead: ReadAhead,
     ) -> None:
         self.partition = partition
         self.copy = copy
@@ -60,8 +63,10 @@ class ImageTransfer:
         """The monotonic time at which the target last stored rows."""
         self.can_correct = True
         """False if the target runs a release that cannot remove rows. All rounds must then use the same read transaction."""
+        self.was_reading_ahead = False
+        """Whether the last round spent time on rows that later rounds will send."""
         self._find_receiver = find_receiver
-        self._scan = PartitionScan(partition)
+        self._scan = PartitionScan(partition, ahead)
         self._digest = SliceDigest()
 
     def send_round(self, connection: apsw.Connection, changed: ChangedRows) -> bool:
@@ -75,9 +80,13 @@ class ImageTransfer:
             raise TargetBusyError
         for piece in _verified(self._scan.corrections(connection, changed)):
             self._send(piece)
-        until = monotonic() + ROUND_S
+        until, self.was_reading_ahead = monotonic() + ROUND_S, False
         for piece in _verified(self._scan.unread(connection)):
-            self._send(piece)
+            if piece is PAUSE:
+                self.was_reading_ahead = True
+                if monotonic() < until:
+                    continue
+            self._send(piece)  # A pause tells the target that the transfer goes on.
             if monotonic() >= until and not self._scan.is_complete:
                 if self.rounds == 1:
                     self.can_correct = self._receiver.can_remove(self.partition, self.copy)

@@ -114,10 +114,10 @@ def gains_from_large_pages(directory: Path) -> bool:
 
 
 def open_catalog_reader(
-    path: Path, *, cache_kib: int | None = None, vfs: str | None = None
+    path: Path, *, cache_kib: int = READER_CACHE_KIB, vfs: str | None = None
 ) -> apsw.Connection:
     """Open an existing catalog for reading, from any process on this machine."""
-    connection = open_reader(path, cache_kib=cache_kib or READER_CACHE_KIB, vfs=vfs)
+    connection = open_reader(path, cache_kib=cache_kib, vfs=vfs)
     found = connection.pragma("user_version")
     if not FORMAT.version <= found <= FORMAT.newest:
         connection.close()

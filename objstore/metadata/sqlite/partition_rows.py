@@ -23,14 +23,25 @@ from objstore.metadata.sqlite.partition_tables import (
     Table,
     present,
 )
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_changes import ChangedRows
 from objstore.model.errors import CorruptRecord
 from objstore.model.versioned import verified_payload
 
-__all__ = ["CopyId", "PartitionScan", "Removal", "Slice", "SliceDigest", "read_slices", "verify"]
+__all__ = [
+    "PAUSE",
+    "CopyId",
+    "PartitionScan",
+    "Removal",
+    "Slice",
+    "SliceDigest",
+    "read_slices",
+    "verify",
+]
 
 ROWS_MAX: Final = 250
 """The maximum number of rows in one batch of a replica image: 32 MiB with the largest inline objects, and usually far less."""
+_INLINE: Final = "SELECT digest, data FROM inline WHERE id=?"
 _BEFORE_ALL: Final = -(2**63)
 
 CopyId: TypeAlias = tuple[ReplicaId, int]
@@ -51,9 +62,15 @@ class Removal(Slice):
     __slots__ = ()
 
 
-def read_slices(connection: apsw.Connection, partition: int) -> Iterator[Slice]:
+PAUSE: Final = Slice("gc", b"", ())
+"""What a scan yields after a step of reading ahead. Storing it changes nothing."""
+
+
+def read_slices(
+    connection: apsw.Connection, partition: int, ahead: ReadAhead | None = None
+) -> Iterator[Slice]:
     """Yield all rows of a partition in a deterministic order. They are one state only if the caller holds a read transaction."""
-    return PartitionScan(partition).unread(connection)
+    return PartitionScan(partition, ahead).unread(connection)
 
 
 class PartitionScan:
@@ -63,8 +80,9 @@ class PartitionScan:
     then add up to the state of that transaction, for the keys that the scan has passed.
     """
 
-    def __init__(self, partition: int) -> None:
+    def __init__(self, partition: int, ahead: ReadAhead | None = None) -> None:
         self._partition = partition
+        self._ahead = ahead
         self._buckets: dict[bytes, tuple[int, Key]] = {}
         """The number of each bucket that the scan has reached, and its row as last read."""
         self._positions: dict[tuple[str, int], Key | None] = {}
@@ -130,29 +148,49 @@ class PartitionScan:
         self, connection: apsw.Connection, table: Table, owner: int, bucket_id: bytes
     ) -> Iterator[Slice]:
         while (after := self._positions.get((table.name, owner), ())) is not None:
-            rows = _rows_after(connection, table, owner, after)
+            if self._ahead is None or not self._ahead.covers(table.name):
+                rows = _rows_after(connection, table, table.select, owner, after)
+            elif self._ahead.prepare(connection, table.name, owner, after[0] if after else b""):
+                rows = _rows_after(connection, table, table.select_ids, owner, after)
+                rows = [_with_inline(connection, self._ahead, row) for row in rows]
+            else:
+                yield PAUSE
+                continue
             has_more = rows and table.key
             self._positions[table.name, owner] = table.key_of(rows[-1]) if has_more else None
             if rows:
                 yield Slice(table.name, bucket_id, rows)
 
 
-def _rows_after(connection: apsw.Connection, table: Table, owner: int, after: Key) -> list[Any]:
+def _with_inline(connection: apsw.Connection, ahead: ReadAhead, row: tuple[Any, ...]) -> Key:
+    """Replace the ID of a version's inline data, which comes before its record, by the digest and the bytes."""
+    *columns, inline_id, record = row
+    found = None
+    if inline_id is not None:
+        found = ahead.inline(row[0], inline_id) or connection.execute(_INLINE, (inline_id,)).get
+    return *columns, *(found or (None, None)), record
+
+
+def _rows_after(
+    connection: apsw.Connection, table: Table, select: str, owner: int, after: Key
+) -> list[Any]:
     """Read the next batch of an owner's rows in ascending key order. An empty `after` means from the start."""
     if table.name == "versions":
-        return _versions_after(connection, owner, *(after or (b"", _BEFORE_ALL)))
+        return _versions_after(connection, select, owner, *(after or (b"", _BEFORE_ALL)))
     later = f"AND ({table.key_list})>({','.join('?' * len(after))})" if after else ""
     order = f"ORDER BY {table.key_list}" if table.key else ""
-    query = f"{table.select} t.{table.owner}=? {later} {order} LIMIT ?"
+    query = f"{select} t.{table.owner}=? {later} {order} LIMIT ?"
     return connection.execute(query, (owner, *after, ROWS_MAX)).fetchall()
 
 
-def _versions_after(connection: apsw.Connection, shard: int, key: bytes, after: int) -> list[Any]:
+def _versions_after(
+    connection: apsw.Connection, select: str, shard: int, key: bytes, after: int
+) -> list[Any]:
     """Read the next batch of `versions`: the rest of one key, or only whole keys.
 
     The table stores the sequence numbers of a key in descending order, so a single query would sort all versions of a key.
     """
-    execute, select = connection.execute, f"{TABLES['versions'].select} t.shard=?"
+    execute, select = connection.execute, f"{select} t.shard=?"
     of_key = f"{select} AND t.key=? AND t.sequence>? ORDER BY t.sequence LIMIT ?"
     if rows := execute(of_key, (shard, key, after, ROWS_MAX)).fetchall():
         return rows

@@ -65,9 +65,17 @@ class Table(msgspec.Struct, frozen=True, array_like=True):
     @property
     def select(self) -> str:
         """The query for the copied form of the rows, up to and including `WHERE`."""
-        resolved = {"inline_id": "i.digest, i.data", "record": unpacked(self.name, "t")}
-        columns = ", ".join(resolved.get(name, f't."{name}"') for name in self.copied)
         join = "LEFT JOIN inline i ON i.id=t.inline_id" if self.has_inline else ""
+        return self._select("i.digest, i.data", join)
+
+    @property
+    def select_ids(self) -> str:
+        """Like `select`, with the ID of the inline data instead of its digest and bytes."""
+        return self._select("t.inline_id", "")
+
+    def _select(self, inline: str, join: str) -> str:
+        resolved = {"inline_id": inline, "record": unpacked(self.name, "t")}
+        columns = ", ".join(resolved.get(name, f't."{name}"') for name in self.copied)
         return f"SELECT {columns} FROM {self.name} t {join} WHERE"  # noqa: S608 - constants
 
     def key_of(self, row: tuple[Any, ...]) -> Key:

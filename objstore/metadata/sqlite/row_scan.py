@@ -6,12 +6,14 @@ that the server moves meanwhile can be verified twice or not at all.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import apsw
 
 from objstore.metadata.sqlite.extent_owners import Owner
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_verifier import (
     READ_ERRORS,
     TABLES,
@@ -25,11 +27,15 @@ from objstore.metadata.sqlite.row_verifier import (
 )
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import Extent
+from objstore.model.restore_window import RESERVED
 from objstore.sqlite.long_read import long_read
 
 __all__ = ["DamagedRow", "scan_partition"]
 
 PAGE_ROWS: Final = 1_000
+_COUNTERS: Final = (
+    "SELECT CAST(bucket_id AS BLOB), versions + delete_markers FROM shards WHERE partition=?"
+)
 _BUCKET_OF_ROW: Final = "SELECT partition, CAST(bucket_id AS BLOB) FROM shards WHERE number=?"
 
 
@@ -44,28 +50,35 @@ class DamagedRow(NamedTuple):
 _Finding: TypeAlias = Extent | DamagedRow
 
 
-def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Iterator[_Finding]:
+def scan_partition(
+    connection: apsw.Connection, partition: PartitionId, ahead: ReadAhead | None = None
+) -> Iterator[_Finding]:
     """Verify a partition's rows. Yield a `DamagedRow` for each damaged one, and the data extent of each intact version or part.
 
-    The last step compares the usage counters in one transaction, and can raise `LongReadStopped`.
+    Unless the rows that it saw match the usage counters, the last step counts them again in one transaction. That can raise
+    `LongReadStopped`.
     """
     try:
-        verifier = RowVerifier(connection, partition)
-        for bucket_id, number in list(
-            verifier.buckets()
-        ):  # An open cursor would hold a transaction.
+        verifier, counts = (
+            RowVerifier(connection, partition, ahead or ReadAhead()),
+            Counter[bytes](),
+        )
+        # An open cursor would hold a transaction.
+        for bucket_id, number in list(verifier.buckets()):
             scopes = [Scope(table, number, bucket_id) for table in TABLES if table.is_of_bucket]
-            yield from _scan(connection, verifier, scopes)
+            yield from _scan(connection, verifier, scopes, counts)
         scopes = [Scope(table, partition, b"") for table in TABLES if not table.is_of_bucket]
-        yield from _scan(connection, verifier, scopes)
-        with long_read(connection):
-            verify_counters(connection, partition)
+        yield from _scan(connection, verifier, scopes, counts)
+        counters: list[Any] = connection.execute(_COUNTERS, (partition,)).fetchall()
+        if any(counts[bucket_id] != count for bucket_id, count in counters):
+            with long_read(connection):
+                verify_counters(connection, partition)
     except READ_ERRORS as error:
         yield DamagedRow(str(error))
 
 
 def _scan(
-    connection: apsw.Connection, verifier: RowVerifier, scopes: list[Scope]
+    connection: apsw.Connection, verifier: RowVerifier, scopes: list[Scope], counts: Counter[bytes]
 ) -> Iterator[_Finding]:
     damaged_parts: dict[str, str] = {}
     """The error messages of damaged multipart parts, by upload ID. They are reported later, with the part's object or upload."""
@@ -74,7 +87,7 @@ def _scan(
         while after is not None:
             connection.execute("SAVEPOINT page")
             try:
-                findings, after = _page(verifier, scope, after, damaged_parts)
+                findings, after = _page(verifier, scope, after, damaged_parts, counts)
             finally:
                 if connection.in_transaction:  # Some errors end it.
                     connection.execute("RELEASE page")
@@ -83,19 +96,34 @@ def _scan(
 
 
 def _page(
-    verifier: RowVerifier, scope: Scope, after: tuple[Any, ...], damaged_parts: dict[str, str]
+    verifier: RowVerifier,
+    scope: Scope,
+    after: tuple[Any, ...],
+    damaged_parts: dict[str, str],
+    counts: Counter[bytes],
 ) -> tuple[list[_Finding], tuple[Any, ...] | None]:
     """Verify the rows after a key. Return the findings, and the key of the last row or None at the end of the table."""
     findings: list[_Finding] = []
     try:
         current = _current_scope(verifier, scope)
+        if current is not None and not verifier.prepare(current, after):
+            return findings, after
         for count, row in enumerate(() if current is None else verifier.scan(current, after), 1):
+            counts[scope.bucket_id] += _is_counted(scope, row)
             findings += _findings(scope, row, damaged_parts)
             if count >= PAGE_ROWS and row.key and isinstance(row.result, Verified):
                 return findings, row.key
     except READ_ERRORS as error:
         findings.append(DamagedRow(str(error)))
     return findings, None
+
+
+def _is_counted(scope: Scope, row: ScannedRow) -> bool:
+    """Return whether a row is an intact version that the usage counters include."""
+    name = scope.table.name
+    return isinstance(row.result, Verified) and (
+        name == "objects" or (name == "versions" and row.columns["key"] < RESERVED)
+    )
 
 
 def _current_scope(verifier: RowVerifier, scope: Scope) -> Scope | None:

@@ -17,6 +17,7 @@ import xxhash
 
 from objstore.compression.frames import decompress_whole
 from objstore.metadata.sqlite.packed_records import unpacked
+from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.snapshot_rows import SNAPSHOT_TABLES
 from objstore.metadata.state_machine.records import (
     PART_CODEC,
@@ -159,7 +160,11 @@ class ScannedRow(NamedTuple):
 class RowVerifier:
     """Reads and verifies the catalog rows of one partition. The caller must hold a transaction."""
 
-    def __init__(self, connection: apsw.Connection, partition: int) -> None:
+    def __init__(
+        self, connection: apsw.Connection, partition: int, ahead: ReadAhead | None = None
+    ) -> None:
+        self._connection = connection
+        self._ahead = ahead
         self.execute = connection.execute
         self.partition = partition
         self._text: dict[str, set[str]] = {}
@@ -176,6 +181,13 @@ class RowVerifier:
         span = max(first, only), only or _ABOVE_ALL_IDS
         found: Iterable[Any] = self.execute(_BUCKETS, (self.partition, *span))
         return found
+
+    def prepare(self, scope: Scope, after: tuple[Any, ...]) -> bool:
+        """Do a step of reading ahead, and return whether `scan` can now read the next rows with few seeks."""
+        key = after[0] if after else b""
+        return self._ahead is None or self._ahead.prepare(
+            self._connection, scope.table.name, scope.owner, key
+        )
 
     def scan(self, scope: Scope, after: tuple[Any, ...] = ()) -> Iterator[ScannedRow]:
         """Verify a table's rows that follow the sort key `after`. Raises one of `READ_ERRORS` if the table is unreadable."""
@@ -257,14 +269,18 @@ class RowVerifier:
         return version
 
     def _inline(self, record: ObjectVersion | Part, inline_id: int | None) -> bytes | None:
-        form, body = record.form, record.body
-        size = form.stored_size
+        body, size = record.body, record.form.stored_size
         if body.extent is not None and body.extent.size != size:
             raise CorruptRecord("the record does not explain the size of its extent")
         if body.extent or body.parts_count or len(body.data) == size:
             if inline_id is not None:
                 raise CorruptRecord("the column inline_id does not match the record")
             return None
+        if self._ahead is not None and isinstance(record, ObjectVersion):
+            # A repair may have replaced the data since, so only the file can show damage.
+            spooled = self._ahead.inline(record.key, inline_id)
+            if spooled is not None and _belongs_to(record, spooled[1]):
+                return spooled[1]
         found: Any = self.execute(_INLINE, (inline_id,)).fetchone()
         if found is None or found[1] is None:
             raise CorruptRecord(WRONG_INLINE_ID[0])
@@ -272,7 +288,7 @@ class RowVerifier:
         if xxhash.xxh3_64_digest(data) != digest:
             raise CorruptRecord("the inline data does not match its checksum")
         # The checksum is stored beside the data, so it also matches if `inline_id` leads to the data of another object.
-        if len(data) != size or not (form.is_encrypted or _is_content_of(record, data)):
+        if not _belongs_to(record, data):
             raise CorruptRecord(WRONG_INLINE_ID[1])
         return bytes(data)
 
@@ -281,6 +297,11 @@ def _require_columns(row: Mapping[str, Any], expected: Mapping[str, Any]) -> Non
     for name, value in expected.items():
         if name not in {"inline_id", "record"} and row[name] != value:
             raise CorruptRecord(f"the column {name} does not match the record")
+
+
+def _belongs_to(record: ObjectVersion | Part, data: bytes) -> bool:
+    form = record.form
+    return len(data) == form.stored_size and (form.is_encrypted or _is_content_of(record, data))
 
 
 def _is_content_of(record: ObjectVersion | Part, data: bytes) -> bool:

@@ -16,8 +16,8 @@ from objstore import machine
 
 SEEK_MS = 1000 / 150
 BYTES_PER_MS = 180_000
-NEAR_BYTES = 64 * 1024
-"""A longer jump is a seek. A real disk passes over more, but test files are small."""
+NEAR_BYTES = 512 * 1024
+"""A longer jump is a seek."""
 _PAGE = 4096
 
 
@@ -92,5 +92,8 @@ def catalog_disk(path: Path, cache_bytes: int) -> Iterator[CatalogDisk]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(machine, "read_at", counted)
         patch.setattr("objstore.sqlite.file.vfs_of", vfs_of)
-        patch.setattr("objstore.metadata.sqlite.file.READER_CACHE_KIB", 64)
+        patch.setattr("objstore.sqlite.prefetch.vfs_of", vfs_of)
+        for module in ("sqlite.prefetch", "metadata.sqlite.read_ahead"):
+            patch.setattr(f"objstore.{module}.spare_memory_bytes", lambda: cache_bytes)
+        patch.setattr("objstore.sqlite.prefetch.CACHE_BYTES_MIN", 0)
         yield disk

@@ -71,17 +71,17 @@ async def drained(scan):
     return found
 
 
-def test_a_scan_takes_a_fraction_of_the_seeks_of_a_walk(path):
+def test_a_scan_takes_a_fraction_of_the_disk_time_of_a_walk(path):
     async def story(disk):
         async with opened(path) as catalog:
             disk.reset()
-            expected, walk_seeks = await walked(catalog), disk.seeks
+            expected, walk_ms = await walked(catalog), disk.busy_ms
             disk.reset()
             found = await drained(ReferenceScan(catalog, ScanProgress.start()))
         assert sorted(found, key=repr) == sorted(expected, key=repr)
         assert len(found) == COUNT // 4
-        assert walk_seeks > COUNT / 10
-        assert disk.seeks < walk_seeks / 6
+        assert walk_ms / COUNT > 0.5
+        assert disk.busy_ms / COUNT < 0.1
 
     with catalog_disk(path, cache_bytes=256 * 1024) as disk:
         asyncio.run(story(disk))

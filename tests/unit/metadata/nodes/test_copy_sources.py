@@ -16,7 +16,7 @@ def test_checksum_scan_result_stays_cached_while_the_scan_of_another_partition_i
 ):
     clock, scanned, slow_scan_ends = SimpleNamespace(s=0.0), [], Event()
 
-    def read_slices(_connection, partition):
+    def read_slices(_connection, partition, _ahead):
         scanned.append(partition)
         assert partition == 0 or slow_scan_ends.wait(60)
         return []
