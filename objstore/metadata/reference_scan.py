@@ -60,8 +60,9 @@ class ScanProgress(msgspec.Struct, array_like=True):
     """How often the pages of a pending partition were begun. After `ATTEMPTS_MAX`, it is walked by key, which can resume."""
 
     @classmethod
-    def start(cls, partitions: Iterable[int] = range(PARTITIONS_COUNT)) -> ScanProgress:
-        return cls({PartitionId(number): () for number in partitions})
+    def start(cls, partitions: Iterable[int] | None = None) -> ScanProgress:
+        numbers = range(PARTITIONS_COUNT) if partitions is None else partitions
+        return cls({PartitionId(number): () for number in numbers})
 
     @property
     def is_at_end(self) -> bool:

@@ -119,7 +119,7 @@ class TreeScan:
             below: _Level = defaultdict(lambda: array("Q"))
             for region in sorted(level):
                 level[region] = array("Q", sorted(level[region]))
-                for number, page in self._read([entry >> 32 for entry in level[region]]):
+                for number, page in self._read(sorted({entry >> 32 for entry in level[region]})):
                     if page is None or len(levels) > _DEPTH_MAX:
                         yield self._gap(number, levels, tops, reported) or []
                         continue
@@ -191,9 +191,10 @@ class TreeScan:
         layout, start, local_bytes, following = cell
         if local_bytes >= (size := layout.offsets[columns_count]):
             return Row(layout, data, start)
-        content = data[start : start + local_bytes]
+        content, seen = data[start : start + local_bytes], set()
         while len(content) < size:
-            if not (page := self._file.read([following]).get(following)):
+            if following in seen or not (page := self._file.read([following]).get(following)):
                 raise ValueError("an overflow page is missing")
+            seen.add(following)
             following, content = int.from_bytes(page[:4], "big"), content + page[4:]
         return Row(layout, content, 0)

@@ -175,6 +175,9 @@ from objstore.service.change_feed import decode_token
 from objstore.setup.bucket_settings import SETTINGS, show_settings
 from objstore.setup.file import Setup, SetupError, decode_setup, parse_setup
 from objstore.setup.problems import Problems
+from objstore.sqlite import btree_pages
+from objstore.sqlite.page_file import PageFile
+from objstore.sqlite.tree_scan import Found, Gap, TreeScan
 
 __all__ = ["PARSERS"]
 
@@ -840,6 +843,31 @@ def fuzz_etcd_database(data: bytes) -> None:
     """The database of a stopped etcd member: a damaged one is reported as such, and never loops."""
     with suppress(ValueError):
         assert decode_etcd_state(data).cluster_version.isascii()
+
+
+def fuzz_sqlite_pages(data: bytes) -> None:
+    """The pages of a table of three columns, whose root is the second. Damage gives gaps, and never an error or a loop."""
+    file, root = PageFile(), SimpleNamespace(get=(2, 3))
+    size = file.page_bytes = 512
+    file.read = lambda run: {
+        page: content
+        for page in run
+        if len(content := data[(page - 1) * size : page * size]) == size
+    }
+    connection = SimpleNamespace(execute=lambda *_: root)
+    tree = TreeScan(connection, file, "t", overlaps=lambda *_: True, selects=lambda _: True)
+
+    def steps() -> Iterator[Found]:
+        yield from tree.scan((yield from tree.split([tree.root], 2)))
+
+    for found in steps():
+        for row in () if isinstance(found, Gap) else found:
+            assert row.start + row.layout.offsets[-1] <= len(row.data)
+            with suppress(ValueError):
+                assert all(isinstance(row.value(n), int | bytes | None) for n in range(3))
+    with suppress(*btree_pages.PARSE_ERRORS):
+        cells, children = btree_pages.parse_page(data[size : size + 65_536], 3)
+        assert len(children) in {0, len(cells) + 1}
 
 
 _MINIO_SECRETS: Final = Secrets(kms_key="test:" + "A" * 43 + "=")

@@ -82,7 +82,7 @@ def fuzz_here(name: str, seconds: int, findings: Path) -> int:
     atheris.enabled_hooks.add(
         "str"
     )  # compares of text guide too; the hook of `re` fails on patterns of bytes
-    packages = ["objstore.s3", "objstore.model", "objstore.importer.minio"]
+    packages = ["objstore.s3", "objstore.model", "objstore.sqlite", "objstore.importer.minio"]
     parser = load(atheris.instrument_imports(include=packages)).PARSERS[name]
     with tempfile.TemporaryDirectory(prefix="objstore-fuzz-") as fresh:
         flags = {

@@ -26,7 +26,7 @@ PARSERS = (
     "minio_body", "minio_config",
     "minio_encryption", "minio_policy", "minio_records", "minio_s2", "minio_system_files", "minio_target",
     "minio_trace", "minio_xlmeta", "notification", "object_lock", "outbound", "presigned", "ranges",
-    "replication", "replication_verify", "setup", "tagging", "target", "tokens", "xml",
+    "replication", "replication_verify", "setup", "sqlite_pages", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = scaled(0.2, 2.0)
 PUMPED_BYTES = 256 * 1024

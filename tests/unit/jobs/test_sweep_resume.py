@@ -174,6 +174,44 @@ async def work_after(world, sweeper, seconds):
     await sweeper.work()
 
 
+def test_a_long_sweep_delays_the_next_so_that_sweeps_take_a_bounded_share(run, drive, monkeypatch):
+    monkeypatch.setattr(sweep, "_DUTY_PERCENT", 33)
+
+    async def story(world):
+        busy_s, starts = 0, []
+
+        async def pause(seconds):
+            world.clock.at = Instant(world.clock.at + round(seconds * 1000))
+
+        async def slow(name, arguments):
+            nonlocal busy_s
+            if name == "references":
+                busy_s += 2
+                await pause(2)
+            elif name == "submit_to" and arguments[0] == 0:
+                starts.append((world.clock.at / 1000, busy_s))
+
+        sweeper = sweeper_of(world, catalog=Hooked(world.plain_catalog, slow), every_s=60)
+        sweeper.pause = pause
+        for _ in range(2):
+            await sweeper.wait_for_work()
+            await pause(0.01)
+            await sweeper.work()
+        (first_s, _), (second_s, work_s) = starts
+        assert 0.04 < work_s / (second_s - first_s) < 0.06
+
+    run(story)
+
+
+def test_a_sweep_continues_from_the_position_of_an_older_release():
+    position = sweep_references.CatalogPosition(7, (0, b"bucket", b"key", 5))
+    pending = position.progress.pending
+    assert (min(pending), pending[7], pending[8]) == (7, position.after, ())
+    del pending[7], pending[9]
+    position.update()
+    assert (position.partition, position.after) == (8, ())
+
+
 def test_a_skipped_drive_is_reported_and_retried_without_another_catalog_walk(run, drive):
     async def story(world):
         held, calls = await fill(world), Counter()

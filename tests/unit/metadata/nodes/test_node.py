@@ -9,12 +9,15 @@ import pytest
 
 from objstore.metadata import partitioning
 from objstore.metadata.nodes.coordination import REJOINED
-from objstore.metadata.nodes.local_partitions import READ
+from objstore.metadata.nodes.local_partitions import READ, SCAN
+from objstore.metadata.reference_scan import ReferenceScan, ScanProgress
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import NotLeader, Unavailable
+from objstore.rpc.router import Router
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.node_group import make_small, open_nodes
 from tests.kit.waiting import until
+from tests.needs import require
 
 BUCKET = bucket_record(spread=4)
 DEADLINE_S = 300.0
@@ -67,6 +70,34 @@ def test_write_through_any_node_is_visible_on_all_nodes(tmp_path):
         assert [call for link in leader.links.values() for call in link.calls].count(
             READ.name
         ) == asked
+
+    run(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_any_node_scans_the_references_of_all_leaders(tmp_path, monkeypatch, is_released):
+    """A node of release 0.5.0 lacks the method, and its partitions are walked by key."""
+    require("descriptors")
+    monkeypatch.setattr("objstore.metadata.sqlite.reference_pages.ROWS_MIN", 1)
+    if is_released:
+        register = Router.register
+        monkeypatch.setattr(
+            Router, "register", lambda *terms: None if terms[1] is SCAN else register(*terms)
+        )
+
+    async def scenario(group, kit):
+        puts = [kit.put_extent(b"key-%d" % number, 9) for number in range(100)]
+        catalog = group.nodes[0].catalog
+        await asyncio.gather(*(catalog.submit(BUCKET, put.version.key, put) for put in puts))
+        attempted = set()
+        for node in group.nodes:
+            progress, found = ScanProgress.start(range(partitioning.PARTITIONS_COUNT)), set()
+            scan = ReferenceScan(node.catalog, progress)
+            while scan.has_work:
+                found |= {reference.extent for _, reference in await scan.read()}
+                attempted |= {(node, partition) for partition in progress.attempts}
+            assert found == {put.version.body.extent for put in puts}
+        assert (len(attempted) == BUCKET.spread * len(group.nodes)) != is_released
 
     run(tmp_path, scenario)
 
