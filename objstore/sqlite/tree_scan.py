@@ -16,15 +16,18 @@ from array import array
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 import apsw
 
 from objstore.sqlite.btree_pages import PARSE_ERRORS, Cell, Layout, Row, parse_page
 from objstore.sqlite.page_file import PageFile
 
-__all__ = ["FIRST_KEY", "LAST_KEY", "Found", "Gap", "Key", "Subtree", "TreeScan"]
+__all__ = ["FIRST_KEY", "LAST_KEY", "Found", "Gap", "Key", "Subtree", "TreeScan", "Wanted"]
+
+T = TypeVar("T")
 
 Key: TypeAlias = tuple[int, bytes]
 FIRST_KEY: Final[Key] = (-(2**63), b"")
@@ -53,41 +56,44 @@ class Subtree(NamedTuple):
     high: Key
 
 
-Found: TypeAlias = list[Row] | Gap
+@dataclass(frozen=True)
+class Wanted(Generic[T]):
+    """Which rows a scan returns, and in which form."""
+
+    overlaps: Callable[[Key, Key], bool]
+    """Whether a range has wanted keys. Rows with other keys can still be returned."""
+    selects: Callable[[Layout], bool]
+    decode: Callable[[Row], T]
+    """If it raises `ValueError`, the row's page is a gap."""
+
+
+Found: TypeAlias = list[T] | Gap
 """The selected rows of one page, or a gap."""
 
 _Level: TypeAlias = dict[int, "array[int]"]
 """The pages of one level by region of the file. Each number has the page in its upper 32 bits, and its parent in the others."""
 
 
-class _Page(NamedTuple):
-    rows: list[Row]
+class _Page(NamedTuple, Generic[T]):
+    rows: list[T]
     children: list[int]
     separators: list[Key]
 
 
-class TreeScan:
+class TreeScan(Generic[T]):
     """Reads one table. Its generators block, and yield after each page. They may be continued with another connection."""
 
     def __init__(
-        self,
-        connection: apsw.Connection,
-        file: PageFile,
-        table: str,
-        *,
-        overlaps: Callable[[Key, Key], bool],
-        selects: Callable[[Layout], bool],
+        self, connection: apsw.Connection, file: PageFile, table: str, wanted: Wanted[T]
     ) -> None:
-        """`overlaps` says whether a range has wanted keys. Rows with other keys can still be returned."""
         self._file = file
-        self._overlaps = overlaps
-        self._selects = selects
+        self._wanted = wanted
         root, self._columns_count = connection.execute(_ROOT, (table,)).get
         self.root = Subtree(root, FIRST_KEY, LAST_KEY)
 
     def split(
         self, subtrees: Sequence[Subtree], count: int
-    ) -> Generator[Found, None, list[Subtree]]:
+    ) -> Generator[Found[T], None, list[Subtree]]:
         """Read levels until there are `count` subtrees, and return those in key order. Fewer remain if leaves come first."""
         for _ in range(_DEPTH_MAX):
             if len(subtrees) >= count:
@@ -108,7 +114,7 @@ class TreeScan:
             subtrees = sorted(below, key=lambda one: one[1:])
         return list(subtrees)
 
-    def scan(self, subtrees: Sequence[Subtree]) -> Iterator[Found]:
+    def scan(self, subtrees: Sequence[Subtree]) -> Iterator[Found[T]]:
         """Read all pages of the subtrees. It takes 8 bytes of memory for each."""
         tops = {one.page: one for one in subtrees}
         levels: list[_Level] = [defaultdict(lambda: array("Q"))]
@@ -128,12 +134,12 @@ class TreeScan:
                     yield page.rows
             levels.append(below)
 
-    def _children(self, page: _Page, low: Key, high: Key) -> list[Subtree]:
+    def _children(self, page: _Page[T], low: Key, high: Key) -> list[Subtree]:
         if not page.children:
             return []
         bounds = [low, *page.separators, high]
         every = map(Subtree, page.children, bounds, bounds[1:])
-        return [one for one in every if self._overlaps(one.low, one.high)]
+        return [one for one in every if self._wanted.overlaps(one.low, one.high)]
 
     def _gap(
         self, number: int, levels: Sequence[_Level], tops: dict[int, Subtree], reported: set[int]
@@ -160,7 +166,7 @@ class TreeScan:
                 break
         return Gap(low or tops[path[-1]].low, high or tops[path[-1]].high)
 
-    def _read(self, numbers: Sequence[int]) -> Iterator[tuple[int, _Page | None]]:
+    def _read(self, numbers: Sequence[int]) -> Iterator[tuple[int, _Page[T] | None]]:
         for run in self._file.runs(numbers):
             contents = self._file.read(run)
             for number in run:
@@ -170,11 +176,12 @@ class TreeScan:
                     page = None
                 yield number, page
 
-    def _parse(self, number: int, data: bytes) -> _Page:
+    def _parse(self, number: int, data: bytes) -> _Page[T]:
         cells, children = parse_page(data, self._columns_count)
         if not cells and (children or number != self.root.page):
             raise ValueError("only the root can be empty")
-        rows = [self._row(data, cell, -1) for cell in cells if self._selects(cell.layout)]
+        selected = (cell for cell in cells if self._wanted.selects(cell.layout))
+        rows = [self._wanted.decode(self._row(data, cell, -1)) for cell in selected]
         separators = []
         for cell in cells if children else ():
             row = self._row(data, cell, 2)
@@ -193,7 +200,8 @@ class TreeScan:
             return Row(layout, data, start)
         content, seen = data[start : start + local_bytes], set()
         while len(content) < size:
-            if following in seen or not (page := self._file.read([following]).get(following)):
+            page = self._file.read([following]).get(following, b"")
+            if following in seen or not any(page):  # A page that was freed may have become a hole.
                 raise ValueError("an overflow page is missing")
             seen.add(following)
             following, content = int.from_bytes(page[:4], "big"), content + page[4:]

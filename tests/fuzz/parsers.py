@@ -177,7 +177,7 @@ from objstore.setup.file import Setup, SetupError, decode_setup, parse_setup
 from objstore.setup.problems import Problems
 from objstore.sqlite import btree_pages
 from objstore.sqlite.page_file import PageFile
-from objstore.sqlite.tree_scan import Found, Gap, TreeScan
+from objstore.sqlite.tree_scan import Found, Gap, TreeScan, Wanted
 
 __all__ = ["PARSERS"]
 
@@ -855,9 +855,9 @@ def fuzz_sqlite_pages(data: bytes) -> None:
         if len(content := data[(page - 1) * size : page * size]) == size
     }
     connection = SimpleNamespace(execute=lambda *_: root)
-    tree = TreeScan(connection, file, "t", overlaps=lambda *_: True, selects=lambda _: True)
+    tree = TreeScan(connection, file, "t", Wanted(lambda *_: True, lambda _: True, lambda row: row))
 
-    def steps() -> Iterator[Found]:
+    def steps() -> Iterator[Found[btree_pages.Row]]:
         yield from tree.scan((yield from tree.split([tree.root], 2)))
 
     for found in steps():

@@ -31,7 +31,7 @@ from objstore.metadata.sqlite.spool import Spool, scratch_space
 from objstore.model.limits import KIB, MIB
 from objstore.sqlite.btree_pages import Row
 from objstore.sqlite.page_file import SEEK_BYTES, STEP_BYTES, PageFile
-from objstore.sqlite.tree_scan import LAST_KEY, Found, Gap, Key, Subtree, TreeScan
+from objstore.sqlite.tree_scan import LAST_KEY, Found, Gap, Key, Subtree, TreeScan, Wanted
 
 __all__ = ["ReadAhead"]
 
@@ -139,8 +139,11 @@ class _Window:
             connection,
             self._file,
             table,
-            overlaps=lambda low, high: low[0] <= start[0] <= high[0],
-            selects=lambda layout: layout.types[_INLINE_ID] > 0,
+            Wanted[Row](
+                overlaps=lambda low, high: low[0] <= start[0] <= high[0],
+                selects=lambda layout: layout.types[_INLINE_ID] > 0,
+                decode=lambda row: row,
+            ),
         )
         self._steps: Iterator[object] | None = self._read_window(rows_count)
         self._subtrees: list[Subtree] = []
@@ -270,7 +273,7 @@ class _Claims:
                 yield dict(wanted[start : start + _QUERY_IDS])
 
 
-def _keeping(steps: Generator[Found, None, T], rows: list[Row]) -> Generator[None, None, T]:
+def _keeping(steps: Generator[Found[Row], None, T], rows: list[Row]) -> Generator[None, None, T]:
     """Run the steps of a tree scan, and append the rows that it finds."""
     while True:
         try:

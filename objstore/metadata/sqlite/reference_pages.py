@@ -33,7 +33,7 @@ from objstore.model.restore_window import RESERVED
 from objstore.sqlite.btree_pages import Row
 from objstore.sqlite.page_file import SEEK_BYTES, STEP_BYTES, PageFile
 from objstore.sqlite.page_watch import PageWatch
-from objstore.sqlite.tree_scan import Found, Gap, Key, TreeScan
+from objstore.sqlite.tree_scan import Found, Gap, Key, TreeScan, Wanted
 
 __all__ = ["KeyRange", "ReferencePages", "ScanRequest", "ScanStep"]
 
@@ -144,20 +144,23 @@ class ReferencePages:
         for table in ("versions", "objects"):
             for found in self._scan_table(table, passes):
                 if not isinstance(found, Gap):
-                    yield chain.from_iterable(map(self._of_row, found))
+                    yield chain.from_iterable(found)
                     continue
                 for number, keys in self._ranges(found):
                     yield from self._noncurrent(number, keys) if table == "versions" else [[keys]]
         for number, bucket in self._buckets.items():
             yield [KeyRange(*bucket, RESERVED if number in self._with_gaps else None, None)]
 
-    def _scan_table(self, table: str, passes: int) -> Iterator[Found]:
+    def _scan_table(self, table: str, passes: int) -> Iterator[Found[list[_Item]]]:
         tree = TreeScan(
             self._connection,
             self._file,
             table,
-            overlaps=lambda low, high: bool(self._between(low, high)),
-            selects=lambda layout: not layout.types[_INLINE_ID],
+            Wanted(
+                overlaps=lambda low, high: bool(self._between(low, high)),
+                selects=lambda layout: not layout.types[_INLINE_ID],
+                decode=self._of_row,
+            ),
         )
         subtrees = yield from tree.split([tree.root], _SUBTREES)
         size = max(1, -(-len(subtrees) // passes))
@@ -176,16 +179,15 @@ class ReferencePages:
             yield number, KeyRange(*self._buckets[number], first, last)
 
     def _of_row(self, row: Row) -> list[_Item]:
-        """A record that cannot be decoded is left to the walk, which knows how to deal with damage."""
+        """A damaged row leaves its whole page to the walk, because a search by its key might not find it."""
         number, key = row.value(0), row.value(1)
         if number not in self._buckets:
             return []
         try:
             record = unpack(self._connection, row.value(_RECORD), key)
             return self._of_record(number, key, record, row.value(_VERSION_ID).decode())
-        except (*READ_ERRORS, ObjstoreError, AttributeError):
-            first, last = (key, key) if isinstance(key, bytes) else (b"", KEYS_END)
-            return [keys for _, keys in self._ranges(Gap((number, first), (number, last)))]
+        except (*READ_ERRORS, ObjstoreError, AttributeError) as error:
+            raise ValueError("the row cannot be decoded") from error
 
     def _of_record(self, number: int, key: bytes, record: bytes, version_id: str) -> list[_Item]:
         partition, bucket_id = self._buckets[number]

@@ -200,7 +200,7 @@ def test_long_rows_parts_and_other_partitions(path, kit):
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("damage", ["page", "record"])
+@pytest.mark.parametrize("damage", ["page", "record", "key"])
 def test_damage_is_an_error_and_not_the_absence_of_a_reference(path, damage):
     with closing(apsw.Connection(str(path))) as connection:
         query = (
@@ -213,6 +213,8 @@ def test_damage_is_an_error_and_not_the_absence_of_a_reference(path, damage):
         with path.open("r+b") as file:
             file.seek(offset)
             file.write(bytes(4096))
+    if damage == "key":  # The row is now out of order, and its record is unreadable.
+        path.write_bytes(path.read_bytes().replace(hashed(4), b"g" + hashed(4)[1:]))
 
     async def story():
         async with opened(path) as catalog:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from contextlib import closing
+from pathlib import Path
 
 import apsw
 import pytest
@@ -11,7 +12,7 @@ import pytest
 from objstore.sqlite.free_pages import FreePages
 from objstore.sqlite.page_file import PageFile
 from objstore.sqlite.page_watch import PageWatch, watched
-from objstore.sqlite.tree_scan import Gap, TreeScan
+from objstore.sqlite.tree_scan import FIRST_KEY, LAST_KEY, Gap, TreeScan, Wanted
 from tests.needs import require
 from tests.tiers import scaled
 
@@ -39,7 +40,7 @@ def insert(connection, numbers, count):
         key = numbers.randbytes(numbers.choice([4, 40, 40, page_bytes // 3]))
         number = numbers.choice([None, 0, 1, numbers.getrandbits(numbers.randrange(1, 64)), -7])
         size = numbers.randrange(page_bytes * numbers.choice([1, 1, 1, 12]) // 4)
-        return numbers.randrange(3), key, number, bytes([numbers.randrange(256)]) * size
+        return numbers.randrange(3), key, number, bytes([numbers.randrange(1, 256)]) * size
 
     with connection:
         connection.executemany(INSERT, (row() for _ in range(count)))
@@ -48,7 +49,7 @@ def insert(connection, numbers, count):
 def steps_of(connection, subtrees_count):
     file = PageFile(PageWatch.begin(connection))
     assert file.attach(connection)
-    tree = TreeScan(connection, file, "t", overlaps=lambda *_: True, selects=lambda _: True)
+    tree = TreeScan(connection, file, "t", Wanted(lambda *_: True, lambda _: True, lambda row: row))
     yield []
     yield from tree.scan((yield from tree.split([tree.root], subtrees_count)))
 
@@ -63,6 +64,17 @@ def test_a_scan_returns_the_rows_of_a_query(connection):
     connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
     found = [row for rows in steps_of(connection, 8) for row in values_of(rows)]
     assert sorted(found) == connection.execute("SELECT * FROM t").fetchall()
+
+
+@pytest.mark.parametrize("page_bytes", [4096])
+def test_a_row_whose_overflow_page_is_a_hole_lies_in_a_gap(connection):
+    connection.execute(INSERT, (1, b"k" * 1024, 2, b"record"))
+    connection.pragma("wal_checkpoint", "TRUNCATE")
+    offset = connection.execute("SELECT pgoffset FROM dbstat WHERE pagetype='overflow'").get
+    with Path(connection.filename).open("r+b") as file:
+        file.seek(offset)
+        file.write(bytes(4096))
+    assert [step for step in steps_of(connection, 1) if step] == [Gap(FIRST_KEY, LAST_KEY)]
 
 
 def change(connection, numbers, free_pages):
