@@ -174,7 +174,7 @@ class StorageSettings:
     )
     sweep_every_s: float = shared(
         Kind.SECONDS,
-        "Interval between sweeps for orphaned shard files. It is extended if sweeps would otherwise work more than 5% of the time.",
+        "Interval between sweeps for orphaned shard files. Long sweeps extend it, to work at most 5% of the time.",
         renamed="sweep_interval_s",
         default=6 * 3_600.0,
         danger="A sweep lists every file and reads the whole catalog, at a throttled rate.",
