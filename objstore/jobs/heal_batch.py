@@ -7,7 +7,7 @@ and healing one twice is harmless. If a node fails, is too old or does not know 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeVar
@@ -18,7 +18,7 @@ from objstore.jobs.heal_checkpoint import Goal
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import KIB, MIB
-from objstore.model.names import PartitionId
+from objstore.model.names import PartitionId, origin_of
 from objstore.model.objects import Extent
 from objstore.replication.drive_batches import BATCH_SHARDS_MAX
 from objstore.replication.parallel import in_parallel
@@ -92,19 +92,34 @@ Outcomes = list[Failure | None]
 
 
 async def heal_each(
-    items: Iterable[T],
+    items: Sequence[T],
     heal: Callable[[T], Awaitable[R]],
     extent_of: Callable[[T], Extent],
     extents_at_once: int = EXTENTS_AT_ONCE,
 ) -> list[R]:
-    """Heal extents in parallel and in bounded memory. Many small ones run at once, to fill the batches of the drives."""
+    """Heal extents in parallel and in bounded memory. Many small ones run at once, to fill the batches of the drives.
+
+    Further names of the same data come afterwards, when they can link to the files of the first.
+    """
 
     def weigh(item: T) -> int:
         extent = extent_of(item)
         share = min(extent.size * EXTENTS_AT_ONCE, _BYTES_AT_ONCE) // extents_at_once
         return max(share, min(extent.size, BLOCKS_AT_ONCE * extent.block_size))
 
-    return await in_parallel(items, heal, BATCH_SHARDS_MAX, weigh=weigh, weight_max=_BYTES_AT_ONCE)
+    origins = [origin_of(extent.data_id, extent.part) for extent in map(extent_of, items)]
+    firsts = set({origin: n for n, origin in reversed([*enumerate(origins)])}.values())
+    results: dict[int, R] = {}
+    for numbers in (sorted(firsts), [n for n in range(len(items)) if n not in firsts]):
+        healed = await in_parallel(
+            [items[n] for n in numbers],
+            heal,
+            BATCH_SHARDS_MAX,
+            weigh=weigh,
+            weight_max=_BYTES_AT_ONCE,
+        )
+        results.update(zip(numbers, healed, strict=True))
+    return [results[number] for number in range(len(items))]
 
 
 async def spread(

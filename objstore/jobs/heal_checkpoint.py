@@ -1,7 +1,8 @@
 """The checkpoint of a rebuild or a rebalance: its passes, its position and its remaining work.
 
 A run starts with a pass that only counts. Each further pass heals the extents of the highest urgency that the previous pass left
-over, and all that are more urgent. A run is complete after a pass that left nothing over and had no failure.
+over, and all that are more urgent. A pass whose extents are all in one plan goes on with the lower urgencies instead. A run is
+complete after a pass that left nothing over and had no failure.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.heal_progress import HealProgress, cost_of
-from objstore.jobs.partition_walk import PartitionWalk
+from objstore.jobs.partition_walk import PartitionWalk, WalkReader
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.versioned import RecordCodec
@@ -72,10 +73,14 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
     waiting_lost: int = 0
     """The waiting extents that are unrecoverable. A rebalance retries them until they are deleted."""
     abandoned: int = 0
-    """The unrecoverable extents that a rebuild has skipped in the finished windows of this run.
+    """The unrecoverable extents that a rebuild has skipped in the finished rounds of this run.
 
     A retry or a later pass can count one again if the coordinator has restarted or changed since it was found.
     """
+    tried_until: bytes = b""
+    """The pass has tried the pending extents of `min_urgency` up to this `disk_key`."""
+    lowest_urgency: int = 0
+    """The lowest urgency in the plan to which `tried_until` refers."""
 
     @property
     def has_only_lost(self) -> bool:
@@ -110,35 +115,66 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
         extents, size_bytes = self.remaining.get(partition, (0, 0))
         self.remaining[partition] = max(0, extents - 1), max(0, size_bytes - size)
 
-    def advance(self, walk: PartitionWalk) -> None:
+    def forget_unfinished(self) -> None:
+        """Undo the count of the partitions that will be read from their start again."""
+        walk = self.walk
+        for partition in (p for p, at in (walk.pending | walk.failed).items() if not at):
+            extents, size_bytes = self.remaining.pop(partition, (0, 0))
+            self.total = self.total[0] - extents, self.total[1] - size_bytes
+
+    def recount(self, reader: WalkReader, counts: dict[PartitionId, tuple[int, int]]) -> None:
+        """Take the counts of a new plan for the partitions that it has in full. The counting pass may have missed them."""
+        walk = self.walk
+        partial = walk.failed | walk.pending_ranges | reader.walk.pending
+        whole = (p for p, start in walk.pending.items() if not start and p not in partial)
+        self.remaining |= {partition: counts.get(partition, (0, 0)) for partition in whole}
+        extents, size_bytes = self._sum_left()
+        self.total = max(self.total[0], extents), max(self.total[1], size_bytes)
+
+    def advance(self, reader: WalkReader) -> None:
         """Move the position. A finished partition has no work left, even if clients deleted some of its extents."""
-        self.walk = walk
+        self.walk.follow(reader)
         if not self.skipped_urgency:
-            unfinished = walk.pending | walk.failed
+            unfinished = self.walk.pending | self.walk.failed
             self.remaining = {p: left for p, left in self.remaining.items() if p in unfinished}
+
+    def planned_urgency(self, urgency: Urgency, key: bytes) -> Urgency:
+        """Return the urgency with which a resumed pass plans an extent.
+
+        One that seems to have been tried may have been less urgent then. So it is left out only if no other was.
+        """
+        if urgency < self.min_urgency or key > self.tried_until:
+            return urgency
+        return Urgency(self.lowest_urgency * (self.lowest_urgency < self.min_urgency))
+
+    def lower_urgency(self, urgency: int) -> None:
+        """Go on with the less urgent extents of the same plan."""
+        if self.min_urgency >= Urgency.LAST:
+            self.has_missed_urgent = bool(self.walk.failed)
+        self.min_urgency, self.tried_until = urgency, b""
 
     def next_pass(self) -> bool:
         """Start the pass for what the finished one skipped. Return False if there is nothing."""
         if not self.skipped_urgency:
             return False
-        if self.min_urgency >= Urgency.LAST:
-            self.has_missed_urgent = bool(self.walk.failed)
+        self.lower_urgency(self.skipped_urgency)
         self.remaining = dict.fromkeys(self.walk.failed, (0, 0)) | self.remaining
         self.walk = PartitionWalk(dict.fromkeys(sorted(self.remaining), ()))
-        self.min_urgency, self.skipped_urgency = self.skipped_urgency, 0
-        self.waiting, self.waiting_lost, self.cause = 0, 0, ""
+        self.skipped_urgency, self.waiting, self.waiting_lost, self.cause = 0, 0, 0, ""
         return True
 
     def retry(self) -> None:
         """Read the failed ranges of the last pass again."""
         self.walk, self.waiting, self.waiting_lost = self.walk.retry(), 0, 0
+        self.tried_until = b""
 
     def progress(self) -> HealProgress:
         extents_left, bytes_left = self._sum_left()
         share_left = cost_of(extents_left, bytes_left) / (cost_of(*self.total) or 1)
+        is_counting = self.is_counting or not self.total[0]
         return HealProgress(
-            is_counting=self.is_counting,
-            percent=0 if self.is_counting else min(99, int(100 * (1 - share_left))),
+            is_counting=is_counting,
+            percent=0 if is_counting else min(99, int(100 * (1 - share_left))),
             extents=self.total[0],
             extents_left=extents_left,
             size_bytes=self.total[1],

@@ -1,10 +1,12 @@
-"""The engine of rebuild and rebalance: the coordinator walks the catalog, and all nodes heal the extents that it finds.
+"""The engine of rebuild and rebalance: the coordinator reads the catalog, and all nodes heal the extents that it finds.
 
-    pass      one walk over the partitions, for one urgency (`heal_checkpoint`)
-    window    the next few hundred extents that need work; the saved position moves when all of them were tried
-    round     the part of a window that the nodes heal at once (`heal_batch`), followed by a pause (`heal_throttle`)
+    plan      the extents that need work, by urgency and then in the order of the disks (`sorted_extents`)
+    round     the next part of the plan, which the nodes heal at once (`heal_batch`), followed by a pause (`heal_throttle`)
 
-The checkpoint is saved every 2 seconds, so a new coordinator repeats little more than one window.
+Usually, the walk that counts the work also makes the only plan. The checkpoint holds the position in the plan, and is saved every
+2 seconds. After a restart or an election, the plan is made again and continues from there.
+
+If a plan cannot hold all extents, each urgency gets a pass over the catalog (`heal_checkpoint`), with a plan for each part of it.
 """
 
 from __future__ import annotations
@@ -16,9 +18,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
 from time import monotonic
-from typing import ClassVar, Final, NamedTuple
+from typing import ClassVar, Final
 
 from objstore.cluster.control.keys import HEAL_CHECKPOINTS
 from objstore.cluster.control.store import ControlStore
@@ -33,7 +34,10 @@ from objstore.jobs.heal_checkpoint import (
 from objstore.jobs.heal_progress import HealProgress, RateMeter, cost_of
 from objstore.jobs.heal_throttle import HealThrottle
 from objstore.jobs.job import Job, JobStatus, Pause, Scope
-from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk, Slice
+from objstore.jobs.partition_walk import WalkReader
+from objstore.jobs.reference_lookup import look_up
+from objstore.jobs.sorted_extents import Entry, ScratchDrives, SortedExtents, disk_key
+from objstore.metadata.reference_scan import ScannedCatalog
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.limits import MIB
@@ -42,17 +46,15 @@ from objstore.model.objects import Extent
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
-from objstore.tasks import gather
 
-__all__ = ["Found", "HealingJob", "HealingNodes", "LossReport"]
+__all__ = ["HealingJob", "HealingNodes", "LossReport"]
 
-_WINDOW_EXTENTS: Final = 512
-_WINDOW_READ_S: Final = 0.25
+_ROUND_EXTENTS_MAX: Final = 2_048
+_READ_STEP_S: Final = 0.25
 _REFERENCE_S: Final = 50e-6
 """The work of reading and assessing an extent. The elapsed time is no measure, because under load it is mostly waiting."""
-_FULL_SLICE_S: Final = 5e-3
-"""The work of reading a full slice of rows without extents: 4,096 inline objects."""
-_COUNTING_READS: Final = 16
+_READ_S_MAX: Final = 5e-3
+"""The work of a full catalog read, apart from its extents."""
 _SAVE_EVERY_S: Final = 2.0
 _IDLE_ROUND_S: Final = 1.0
 _BUSY_ROUND_S: Final = 0.2
@@ -76,14 +78,7 @@ class HealingNodes:
     throttle: HealThrottle = field(default_factory=HealThrottle)
     node_of: Callable[[DriveId], RemoteNode | None] | None = None
     """Returns the remote node that serves a drive."""
-
-
-class Found(NamedTuple):
-    """An extent that the current pass heals."""
-
-    slice: Slice
-    reference: Reference
-    urgency: Urgency
+    scratch: ScratchDrives = tuple
 
 
 class HealingJob(Job):
@@ -95,7 +90,7 @@ class HealingJob(Job):
     def __init__(
         self,
         control: ControlStore,
-        catalog: ReferenceWalk,
+        catalog: ScannedCatalog,
         nodes: HealingNodes | None,
         pause: Pause | None,
     ) -> None:
@@ -107,6 +102,8 @@ class HealingJob(Job):
         self._overall, self._cost_per_s = RateMeter(), 0.0
         """The rate including pauses and catalog reads, and the rate within the last round."""
         self._metered_s = self._saved_s = 0.0
+        self._blocked: tuple[Goal, Entry] | None = None
+        """An extent whose failure has blocked all others."""
         self.saved_progress: HealProgress | None = None
         """As of the last checkpoint that this node saved; None after the end of the run."""
 
@@ -131,21 +128,21 @@ class HealingJob(Job):
 
     @abstractmethod
     async def _settle(
-        self, state: HealCheckpoint, found: Found, failure: Failure | None
+        self, state: HealCheckpoint, found: Entry, failure: Failure | None
     ) -> Failure | None:
         """Take note of an outcome on the coordinator. Return the failure if the extent needs another attempt."""
 
     @abstractmethod
-    async def _lose(self, state: HealCheckpoint, found: Found, failure: Failure) -> Failure | None:
+    async def _lose(self, state: HealCheckpoint, found: Entry, failure: Failure) -> Failure | None:
         """Report an unrecoverable extent. Return the failure if the extent needs another attempt."""
 
     async def _confirm_loss(
-        self, state: HealCheckpoint, found: Found, failure: Failure
+        self, state: HealCheckpoint, found: Entry, failure: Failure
     ) -> Failure | None:
-        """Treat an extent as unrecoverable, unless it was deleted or moved after its slice was read."""
+        """Treat an extent as unrecoverable, unless it was deleted or moved after it was planned."""
         lost = found.reference.extent
         try:
-            reference = await found.slice.look_up(self._references, lost)
+            reference = await look_up(self._references, found.partition, found.reference)
             if reference is None:
                 return None
             if reference.extent != lost:
@@ -157,7 +154,7 @@ class HealingJob(Job):
     async def _before_round(self, state: HealCheckpoint) -> None:
         """A job can wait here."""
 
-    def _after_window(self, state: HealCheckpoint) -> None:
+    def _after_round(self, state: HealCheckpoint) -> None:
         """A job can change the checkpoint here, so that the change is saved together with the new position."""
 
     def register(self, router: Router) -> None:
@@ -204,8 +201,10 @@ class HealingJob(Job):
         self._overall, self._cost_per_s = RateMeter(), 0.0
         self._metered_s = self._saved_s = monotonic()
         try:
+            await self._retry_blocked(state)
             while state.walk.pending and await self._goal() == state.goal:
-                await self._heal_window(state)
+                with SortedExtents(self._nodes.scratch) as plan:
+                    await self._run_plan(state, plan)
                 if not state.walk.pending and state.next_pass():
                     await self._save(state)
                 await self._save_if_due(state)
@@ -219,114 +218,172 @@ class HealingJob(Job):
             state.eta_s = None
             await self._save(state)
 
+    async def _retry_blocked(self, state: HealCheckpoint) -> None:
+        """Raise if the run is still blocked. That saves the walk for a plan that could not start."""
+        blocked, self._blocked = self._blocked, None
+        if blocked is not None and blocked[0] == state.goal:
+            await self._before_round(state)
+            if await self._goal() == state.goal:
+                await self._heal_round(state, [blocked[1]])
+
     async def _save_if_due(self, state: HealCheckpoint) -> None:
         if monotonic() - self._saved_s >= _SAVE_EVERY_S:
             await self._save(state)
 
-    async def _heal_window(self, state: HealCheckpoint) -> None:
-        """Heal the next window and move the position. A catalog error is raised after the extents that were read before it."""
-        walk, window = state.walk.copy(), deque[Found]()
-        error = await self._read_window(state, walk, window)
-        failed: list[Slice] = []
-        while window:
+    async def _run_plan(self, state: HealCheckpoint, plan: SortedExtents) -> None:
+        """Make a plan, heal it and move the position. A catalog error is raised after the extents of the other partitions."""
+        reader, is_whole = WalkReader(self._references, state.walk), not state.skipped_urgency
+        if state.is_counting:
+            await self._count(state, reader, plan)
+            if reader.error is not None:
+                raise reader.error
+            if reader.walk.pending or plan.is_full or not is_whole or not state.next_pass():
+                return
+            await self._save(state)
+        else:
+            await self._collect(state, reader, plan)
+        is_whole = is_whole and not reader.walk.pending
+        if not await self._heal_plan(state, plan, is_whole=is_whole):
+            return
+        state.advance(reader)
+        if plan.is_full:
+            state.walk.by_key()
+        if reader.error is not None:
+            raise reader.error
+
+    async def _count(self, state: HealCheckpoint, reader: WalkReader, plan: SortedExtents) -> None:
+        state.forget_unfinished()
+        while reader.walk.pending and await self._goal() == state.goal:
+            for partition, reference, urgency in await self._read(state, reader):
+                state.skipped_urgency = max(state.skipped_urgency, int(urgency))
+                state.count(partition, reference.extent.size)
+                if not plan.is_full:
+                    plan.add(partition, reference, urgency)
+            state.advance(reader)
+            await plan.make_room()
+            await self._save_if_due(state)
+        state.forget_unfinished()
+
+    async def _collect(
+        self, state: HealCheckpoint, reader: WalkReader, plan: SortedExtents
+    ) -> None:
+        counted = HealCheckpoint(state.goal)
+        while reader.walk.pending and not plan.is_full and await self._goal() == state.goal:
+            for partition, reference, urgency in await self._read(state, reader):
+                if rank := state.planned_urgency(urgency, disk_key(reference.extent)):
+                    plan.add(partition, reference, rank)
+                if 0 < rank <= state.min_urgency:
+                    counted.count(partition, reference.extent.size)
+            await plan.make_room()
+        # Before `tried_until` moves, or a resumed pass would take the extents that were not read as tried.
+        state.walk.add_failures(reader)
+        state.recount(reader, counted.remaining)
+
+    async def _read(
+        self, state: HealCheckpoint, reader: WalkReader
+    ) -> list[tuple[PartitionId, Reference, Urgency]]:
+        """Read the catalog for a moment, and pause. Return the extents that need work."""
+        found: list[tuple[PartitionId, Reference, Urgency]] = []
+        step_s, unknown_rings = 0.0, set[int]()
+        while reader.walk.pending and step_s < _READ_STEP_S and len(found) < _ROUND_EXTENTS_MAX:
+            started_s = monotonic()
+            references = await reader.read()
+            step_s += min(monotonic() - started_s, _READ_S_MAX) + _REFERENCE_S * len(references)
+            for partition, reference in references:
+                if (version := reference.extent.ring_version) not in unknown_rings:
+                    try:
+                        if urgency := await self._assess(state.goal, reference.extent):
+                            found.append((partition, reference, urgency))
+                        continue
+                    except ObjstoreError as error:
+                        reader.error = error
+                        unknown_rings.add(version)
+                state.walk.retry_extent(partition, reference)
+            await asyncio.sleep(0)  # Local reads may not suspend, so let requests run.
+        if await self._nodes.throttle.percent() < 100:
+            await self._rest(step_s)
+        return found
+
+    async def _heal_plan(
+        self, state: HealCheckpoint, plan: SortedExtents, *, is_whole: bool
+    ) -> bool:
+        """Return False if the goal has changed. A plan that is not the whole pass leaves the lower urgencies to the next one."""
+        window = deque[Entry]()
+        self._metered_s = monotonic()
+        while True:
+            window += await plan.take(_ROUND_EXTENTS_MAX - len(window))
+            if not window:
+                return await self._goal() == state.goal
+            if window[0].rank < state.min_urgency:
+                if not is_whole:
+                    state.skipped_urgency = max(state.skipped_urgency, window[0].rank)
+                    return True
+                state.lower_urgency(window[0].rank)
             await self._before_round(state)
             if await self._goal() != state.goal:
-                return
-            failed += await self._heal_round(state, await self._take_round(window))
-        walk.retry_later(failed)
-        state.advance(walk)
-        self._after_window(state)
-        if error is not None:
-            raise error
-
-    async def _read_window(
-        self, state: HealCheckpoint, walk: PartitionWalk, window: deque[Found]
-    ) -> ObjstoreError | None:
-        """Fill a window and move `walk`. An error ends the window, and is returned."""
-
-        async def read(partition: PartitionId) -> Slice | ObjstoreError:
-            try:
-                return await walk.read(self._references, partition)
-            except ObjstoreError as error:
-                return error
-
-        step_s, error = 0.0, None
-        at_once = _COUNTING_READS if state.is_counting else 1
-        while (
-            walk.pending and len(window) < _WINDOW_EXTENTS and step_s < _WINDOW_READ_S and not error
-        ):
-            for piece in await gather(map(read, list(islice(walk.pending, at_once)))):
-                if isinstance(piece, ObjstoreError):
-                    error = piece
-                    continue
-                step_s += _REFERENCE_S * len(piece.references)
-                step_s += 0.0 if piece.end is None else _FULL_SLICE_S
-                try:
-                    await self._select(state, piece, window)
-                except ObjstoreError as raised:
-                    walk.retry_later([piece])
-                    error = raised
-        if step_s and await self._nodes.throttle.percent() < 100:
+                return False
+            taken = await self._take_round(window)
+            cost_before, step_s = state.cost_left, await self._heal_round(state, taken)
+            if is_whole and taken[-1].rank == state.min_urgency:
+                state.tried_until = max(state.tried_until, disk_key(taken[-1].reference.extent))
+                state.lowest_urgency = plan.lowest_rank
+            self._after_round(state)
+            await self._save_if_due(state)
             await self._rest(step_s)
-        return error
+            self._overall.add(cost_before - state.cost_left, monotonic() - self._metered_s)
+            self._metered_s, state.eta_s = monotonic(), self._overall.seconds_for(state.cost_left)
 
-    async def _select(self, state: HealCheckpoint, piece: Slice, window: deque[Found]) -> None:
-        for reference in piece.references:
-            urgency = await self._assess(state.goal, reference.extent)
-            if urgency >= state.min_urgency:
-                window.append(Found(piece, reference, urgency))
-            elif urgency:
-                state.skipped_urgency = max(state.skipped_urgency, int(urgency))
-                if state.is_counting:
-                    state.count(piece.partition, reference.extent.size)
-        if piece.references or piece.end is not None:
-            await asyncio.sleep(0)  # Local reads do not suspend, so let requests run.
-
-    async def _take_round(self, window: deque[Found]) -> list[Found]:
-        """Take as many extents as the nodes healed in the time of a round."""
+    async def _take_round(self, window: deque[Entry]) -> list[Entry]:
+        """Take as many extents of one urgency as the nodes healed in the time of a round."""
         # The first round is short, because the load is not known before it has been sampled twice.
         if await self._nodes.throttle.is_busy() or not self._cost_per_s:
             budget, count_min = min(self._cost_per_s * _BUSY_ROUND_S, _BUSY_COST_MAX), 1
         else:
             budget, count_min = self._cost_per_s * _IDLE_ROUND_S, _IDLE_EXTENTS_MIN
         budget = max(_ROUND_COST_MIN, budget)
-        taken: list[Found] = []
-        while window and (budget > 0 or len(taken) < count_min):
+        taken: list[Entry] = []
+        rank = window[0].rank
+        while window and window[0].rank == rank and (budget > 0 or len(taken) < count_min):
             taken.append(window.popleft())
             budget -= cost_of(1, taken[-1].reference.extent.size)
         return taken
 
-    async def _heal_round(self, state: HealCheckpoint, taken: list[Found]) -> list[Slice]:
-        """Heal extents on all nodes, and pause. Return the slices to retry."""
-        started_s, cost_before = monotonic(), state.cost_left
-        outcomes = await self._spread(state.goal, taken)
+    async def _heal_round(self, state: HealCheckpoint, taken: list[Entry]) -> float:
+        """Heal extents on all nodes, and return how long that took."""
+        started_s, distinct = monotonic(), [found for found in taken if not found.is_repeated]
+        outcomes = await self._spread(state.goal, distinct) if distinct else []
         step_s, failed, blocking = monotonic() - started_s, [], ""
-        for found, outcome in zip(taken, outcomes, strict=True):
+        done = [found for found in taken if found.is_repeated]
+        for found, outcome in zip(distinct, outcomes, strict=True):
             if failure := await self._settle(state, found, outcome):
                 state.waiting_lost += failure.verdict is Verdict.LOST
                 state.waiting, state.cause = state.waiting + 1, failure.cause
-                failed.append(found.slice)
-                blocking = failure.cause if failure.verdict is Verdict.BLOCKS_ALL else blocking
-            elif found.urgency == state.min_urgency:
-                state.count_done(found.slice.partition, found.reference.extent.size)
+                failed.append(found)
+                if failure.verdict is Verdict.BLOCKS_ALL:
+                    blocking, self._blocked = failure.cause, (state.goal, found)
+            else:
+                done.append(found)
+        for found in done if taken[0].rank == state.min_urgency else ():
+            state.count_done(found.partition, found.reference.extent.size)
         if blocking:
             raise DriveUnavailable(blocking)
+        for found in failed:
+            state.walk.retry_extent(found.partition, found.reference)
+            await asyncio.sleep(0)  # That takes a millisecond when many ranges have failed.
         size = sum(found.reference.extent.size for found in taken)
         self._cost_per_s = cost_of(len(taken), size) / max(step_s, _STEP_S_MIN)
-        await self._save_if_due(state)
-        await self._rest(step_s)
-        self._overall.add(cost_before - state.cost_left, monotonic() - self._metered_s)
-        self._metered_s, state.eta_s = monotonic(), self._overall.seconds_for(state.cost_left)
-        return failed
+        return step_s
 
-    async def _spread(self, goal: Goal, taken: list[Found]) -> Outcomes:
-        """Heal each extent on a node that holds it, the largest first."""
+    async def _spread(self, goal: Goal, taken: list[Entry]) -> Outcomes:
+        """Heal each extent on a node that holds it. Those with the most blocks start first, and the others keep their order."""
         numbers: dict[RemoteNode | None, list[int]] = {}
-        for number in sorted(range(len(taken)), key=lambda n: -taken[n].reference.extent.size):
+        for number in sorted(
+            range(len(taken)), key=lambda n: -taken[n].reference.extent.blocks_count
+        ):
             node = self._node_for(goal, taken[number].reference.extent)
             numbers.setdefault(node, []).append(number)
         tasks = {
-            node: [Task(taken[n].slice.partition, taken[n].reference) for n in own]
+            node: [Task(taken[n].partition, taken[n].reference) for n in own]
             for node, own in numbers.items()
         }
         results = await spread(self.method, goal, tasks, self._run_batch)

@@ -1,23 +1,30 @@
-"""A resumable walk over the extents of all catalog partitions, for rebuild and rebalance.
+"""A resumable walk over the extents of all catalog partitions, for rebuild, rebalance and scrub.
 
+Whole partitions are read in the order of the disk (`metadata/reference_scan.py`).
 A retry reads only the ranges in which something failed, so its cost follows the failures and not the size of the partition.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from objstore.jobs.reference_lookup import range_of
 from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.reference_scan import (
+    ATTEMPTS_MAX,
+    ReferenceScan,
+    ScannedCatalog,
+    ScanProgress,
+)
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
-from objstore.model.objects import Extent
 from objstore.model.restore_window import RESERVED
 
-__all__ = ["SLICE_ROWS", "PartitionWalk", "ReferenceWalk", "Slice"]
+__all__ = ["SLICE_ROWS", "PartitionWalk", "Slice", "WalkReader"]
 
 SLICE_ROWS: Final = 256
 RANGES_BYTES_MAX: Final = 64 * 1024
@@ -29,16 +36,6 @@ _Range: TypeAlias = tuple[_Fields, _Fields | None]
 """The start and the end of a range. None is the end of the partition."""
 
 
-class ReferenceWalk(Protocol):
-    """The catalog operation that lists extents."""
-
-    async def readable(
-        self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
-    ) -> tuple[Sequence[Reference], ReferencePosition | None]:
-        """Return a slice of references and the next position, which is None at the end."""
-        ...
-
-
 class Slice(NamedTuple):
     """The references of one catalog read, and the positions at which it started and ended."""
 
@@ -46,19 +43,6 @@ class Slice(NamedTuple):
     start: ReferencePosition | None
     end: ReferencePosition | None
     references: Sequence[Reference]
-
-    async def look_up(self, catalog: ReferenceWalk, extent: Extent) -> Reference | None:
-        """Read the key range of the slice again, and return the current reference to one of its extents."""
-        position, name = self.start, (extent.data_id, extent.part)
-        while True:
-            references, position = await catalog.readable(
-                self.partition, position, limit=SLICE_ROWS
-            )
-            for reference in references:
-                if (reference.extent.data_id, reference.extent.part) == name:
-                    return reference
-            if position is None or (self.end is not None and _order(position) > _order(self.end)):
-                return None
 
 
 def _order(position: ReferencePosition) -> tuple[bytes, int, bytes | str]:
@@ -111,6 +95,8 @@ class PartitionWalk(msgspec.Struct, array_like=True):
     pending_ranges: dict[PartitionId, list[_Range]] = {}
     """The only parts of the pending partitions that a retry reads."""
     failed_ranges: dict[PartitionId, list[_Range]] = {}
+    attempts: dict[PartitionId, int] = {}
+    """See `ScanProgress.attempts`."""
 
     @classmethod
     def start(cls) -> PartitionWalk:
@@ -125,9 +111,10 @@ class PartitionWalk(msgspec.Struct, array_like=True):
 
     def retry(self) -> PartitionWalk:
         """Return the walk over what failed in this one."""
-        return PartitionWalk(dict(self.failed), pending_ranges=dict(self.failed_ranges))
+        ranges = {p: some for p, some in self.failed_ranges.items() if some != [((), None)]}
+        return PartitionWalk(dict(self.failed), pending_ranges=ranges)
 
-    async def read(self, catalog: ReferenceWalk, partition: PartitionId) -> Slice:
+    async def read(self, catalog: ScannedCatalog, partition: PartitionId) -> Slice:
         """Return the next slice of a pending partition. After a catalog error, it counts as failed and blocks no others."""
         fields, ranges = self.pending[partition], self.pending_ranges.get(partition)
         start = ReferencePosition(*fields) if fields else None
@@ -149,16 +136,74 @@ class PartitionWalk(msgspec.Struct, array_like=True):
         for partition, start, end in dict.fromkeys(piece[:3] for piece in slices):
             self._fail(partition, (tuple(start or ()), None if end is None else tuple(end)))
 
+    def retry_extent(self, partition: PartitionId, reference: Reference) -> None:
+        """Make a retry read the rows that can have an extent."""
+        start, end = range_of(reference)
+        self._fail(partition, (tuple(start), tuple(end)))
+
+    def by_key(self) -> None:
+        """Read the pending partitions in key order, so that the position covers exactly what was read."""
+        self.attempts = dict.fromkeys(self.pending, ATTEMPTS_MAX)
+
+    def follow(self, reader: WalkReader) -> None:
+        """Move to the position of a reader, and add its failures."""
+        read = reader.walk.copy()
+        self.pending, self.pending_ranges = read.pending, read.pending_ranges
+        self.attempts = read.attempts
+        self.add_failures(reader)
+
+    def add_failures(self, reader: WalkReader) -> None:
+        for partition, start in reader.walk.failed.items():
+            self._fail(partition, (start, None))
+
     def _finish(self, partition: PartitionId) -> None:
         del self.pending[partition]
         self.pending_ranges.pop(partition, None)
 
     def _fail(self, partition: PartitionId, failed: _Range) -> None:
         rest: list[_Range] = [(self.failed[partition], None)] if partition in self.failed else []
-        ranges = _merged([*self.failed_ranges.get(partition, rest), failed])
+        ranges = self.failed_ranges.get(partition, rest)
+        if ranges and ranges[-1][1] is None and _rank(ranges[-1][0]) <= _rank(failed[0]):
+            return
+        ranges = _merged([*ranges, failed])
         self.failed[partition], self.failed_ranges[partition] = ranges[0][0], ranges
         if len(msgspec.msgpack.encode(self.failed_ranges)) > RANGES_BYTES_MAX:
             if len(ranges) == 1:
                 del self.failed_ranges[partition]
             else:
                 ranges[-2:] = [(ranges[-2][0], None)]
+
+
+class WalkReader:
+    """Reads what a walk has pending, in any order. `walk` is its own position, and has only its own failures."""
+
+    def __init__(self, catalog: ScannedCatalog, start: PartitionWalk) -> None:
+        self._catalog = catalog
+        walk = self.walk = start.copy()
+        walk.failed, walk.failed_ranges = {}, {}
+        whole = {p: at for p, at in walk.pending.items() if p not in walk.pending_ranges}
+        self._progress = ScanProgress(whole, walk.attempts)
+        self._scan = ReferenceScan(catalog, self._progress, slice_rows=SLICE_ROWS)
+        self.error: ObjstoreError | None = None
+        """The last error. The partition that it concerns counts as failed, and blocks no others."""
+
+    async def read(self) -> Sequence[tuple[PartitionId, Reference]]:
+        """Do one bounded step. The walk must have a pending partition."""
+        walk = self.walk
+        try:
+            if self._scan.has_work:
+                return await self._scan.read()
+            piece = await walk.read(self._catalog, next(iter(walk.pending)))
+            return [(piece.partition, reference) for reference in piece.references]
+        except ObjstoreError as error:
+            self.error = error
+            return ()
+        finally:
+            self._note_progress()
+
+    def _note_progress(self) -> None:
+        walk, left = self.walk, self._progress.pending
+        if not self._scan.has_work:
+            walk.failed |= left
+            left.clear()
+        walk.pending = {p: at for p, at in walk.pending.items() if p in walk.pending_ranges} | left

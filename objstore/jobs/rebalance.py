@@ -35,9 +35,9 @@ from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
 from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
 from objstore.jobs.heal_progress import cost_of
-from objstore.jobs.healing import Found, HealingJob, HealingNodes, LossReport
+from objstore.jobs.healing import HealingJob, HealingNodes, LossReport
 from objstore.jobs.job import NO_BUCKET, JobState, JobStatus, Pause
-from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk
+from objstore.jobs.partition_walk import PartitionWalk, WalkReader
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
     note_progress,
@@ -46,10 +46,13 @@ from objstore.jobs.rebalance_progress import (
     read_throttle,
     space_advice,
 )
+from objstore.jobs.reference_lookup import look_up
 from objstore.jobs.repair import MoveGuard
 from objstore.jobs.rewrite import Rewriter
+from objstore.jobs.sorted_extents import Entry
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.reference_scan import ScannedCatalog
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.state_machine.commands import Command, CommandResult, MoveShards
 from objstore.model.errors import (
@@ -67,6 +70,7 @@ from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
 from objstore.replication.locations import located
 from objstore.replication.migration import as_placed_by
+from objstore.replication.parallel import in_parallel
 from objstore.replication.store import DataStore
 from objstore.replication.upload_margin import MarginReached, UploadMargin
 from objstore.rpc.method import SizedMethod
@@ -80,6 +84,7 @@ _LOST_RETRY_S_MAX: Final = 30.0
 """An operator who has deleted the unrecoverable objects is waiting for the next attempt."""
 _POLL_S: Final = 1.0
 _SAVE_EVERY_S: Final = 2.0
+_LOOKUPS_AT_ONCE: Final = 8
 _TRASH_MS: Final = 5000
 """How long a drive that is down to its margin keeps deleted shards, for downloads that are in flight."""
 _STALLED_S: Final = 12.0
@@ -109,7 +114,7 @@ class LateWriteWindow(msgspec.Struct, frozen=True, array_like=True):
 _WINDOW_CODEC: Final = RecordCodec(LateWriteWindow, version=1)
 
 
-class MovableCatalog(ReferenceWalk, Protocol):
+class MovableCatalog(ScannedCatalog, Protocol):
     """The catalog operations that the rebalancer uses to find extents and update their records."""
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult: ...
@@ -249,17 +254,22 @@ class Rebalancer(HealingJob):
     async def _check(self, window: LateWriteWindow, walk: PartitionWalk, started: Instant) -> bool:
         """Continue a check until it finds a late write or ends. A new ring ends it too."""
         version, saved_s = window.ring_version, monotonic()
+        reader = WalkReader(self._catalog, walk)
         while walk.pending and self._ring_version() == version:
             started_s = monotonic()
             if started_s - saved_s >= _SAVE_EVERY_S:
                 window, saved_s = replace(window, walk=walk, walk_started=started), started_s
                 with suppress(ObjstoreError):  # The check continues while etcd is down.
                     await self._save_window(window)
-            piece = await walk.read(self._catalog, min(walk.pending))
-            for extent in (reference.extent for reference in piece.references):
+            references = await reader.read()
+            if reader.error is not None:
+                raise reader.error
+            for extent in (reference.extent for _, reference in references):
                 if extent.ring_version < version and await self._urgency(extent):
                     return True
-            if piece.references or piece.end is not None:
+            is_idle = not references and len(reader.walk.pending) < len(walk.pending)
+            walk.follow(reader)
+            if not is_idle:
                 await self.throttle(monotonic() - started_s)
         if not walk.pending:
             self._checked_at = started
@@ -377,14 +387,31 @@ class Rebalancer(HealingJob):
     async def _assess(self, _goal: Goal, extent: Extent) -> Urgency:
         return await self._urgency(extent)
 
-    async def _spread(self, goal: Goal, taken: list[Found]) -> Outcomes:
+    async def _spread(self, goal: Goal, taken: list[Entry]) -> Outcomes:
         if await self._find_space():
             self._margin.shortages.clear()
         with suppress(ObjstoreError):
             self._margin.sharing = await read_drive_counts(self._control)
         size = cost_of(len(taken), sum(found.reference.extent.size for found in taken))
         self._is_tight = not await self._margin.is_ample(size)
-        return await super()._spread(goal, taken)
+        current = await in_parallel(taken, self._refresh, _LOOKUPS_AT_ONCE)
+        due = [one for one in current if isinstance(one, Entry)]
+        outcomes = iter(await super()._spread(goal, due) if due else ())
+        return [next(outcomes) if isinstance(one, Entry) else one for one in current]
+
+    async def _refresh(self, found: Entry) -> Entry | Failure | None:
+        """Return the entry with its current record, or the outcome if there is nothing to move.
+
+        A plan can be days old, and a move would overwrite the locations that a repair has recorded since.
+        """
+        old = found.reference
+        try:
+            new = await look_up(
+                self._catalog, found.partition, old, is_quick=not old.extent.misplaced
+            )
+        except ObjstoreError as error:
+            return Failure(str(error))
+        return None if new is None else found._replace(reference=new)
 
     def _sources(self, _goal: Goal, extent: Extent) -> Sequence[DriveId]:
         """Return the online drives that give up a shard of the first block, or else all that hold one."""
@@ -430,7 +457,7 @@ class Rebalancer(HealingJob):
             await self._save(state)
 
     async def _settle(
-        self, state: HealCheckpoint, found: Found, failure: Failure | None
+        self, state: HealCheckpoint, found: Entry, failure: Failure | None
     ) -> Failure | None:
         if failure is not None and failure.verdict is Verdict.LOST:
             return await self._confirm_loss(state, found, failure)
@@ -440,9 +467,9 @@ class Rebalancer(HealingJob):
             self.progress = replace(done, moved=done.moved + 1, moved_bytes=done.moved_bytes + size)
         return failure
 
-    async def _lose(self, _state: HealCheckpoint, found: Found, failure: Failure) -> Failure:
+    async def _lose(self, _state: HealCheckpoint, found: Entry, failure: Failure) -> Failure:
         lost = found.reference
-        if self._on_loss and not await self._on_loss(found.slice.partition, lost, failure.cause):
+        if self._on_loss and not await self._on_loss(found.partition, lost, failure.cause):
             name = f"version {lost.version_id} of {lost.key.decode(errors='replace')!r}"
             self.progress = replace(self.progress, superseded=name)
         return failure

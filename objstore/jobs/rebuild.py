@@ -1,7 +1,7 @@
 """Drive rebuild: restores every shard that belongs on a replaced or emptied drive.
 
 The request is a *mark* in the control store. One run of the `healing` engine fills all marked drives that are online, starting
-with the extents that have lost the most shards. A partition with a missed extent is retried with backoff. An extent with too few
+with the extents that have lost the most shards. A missed extent is retried with backoff. An extent with too few
 shards left is added to the list of unrecoverable objects and not retried.
 """
 
@@ -18,9 +18,10 @@ from objstore.cluster.control.keys import REBUILD_MARKS
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
 from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
-from objstore.jobs.healing import Found, HealingJob, HealingNodes, LossReport
+from objstore.jobs.healing import HealingJob, HealingNodes, LossReport
 from objstore.jobs.job import JobState, JobStatus, Pause
-from objstore.jobs.partition_walk import ReferenceWalk
+from objstore.jobs.sorted_extents import Entry
+from objstore.metadata.reference_scan import ScannedCatalog
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import DriveUnavailable, ObjstoreError, UnreadableData
 from objstore.model.names import DataId, DriveId
@@ -60,13 +61,13 @@ async def marked_for_rebuild(control: ControlStore) -> list[DriveId]:
 
 @dataclass
 class _Losses:
-    """The unrecoverable extents of a run. Passes, retries and interrupted windows find the same ones again."""
+    """The unrecoverable extents of a run. Passes, retries and interrupted rounds find the same ones again."""
 
     goal: Goal
     count: int
     """The value of `abandoned` in the checkpoint that includes `counted`."""
     counted: set[tuple[DataId, int]] = field(default_factory=set)
-    in_window: set[tuple[DataId, int]] = field(default_factory=set)
+    in_round: set[tuple[DataId, int]] = field(default_factory=set)
 
 
 class Rebuilder(HealingJob):
@@ -79,7 +80,7 @@ class Rebuilder(HealingJob):
     def __init__(
         self,
         control: ControlStore,
-        catalog: ReferenceWalk,
+        catalog: ScannedCatalog,
         data: DataStore,
         on_loss: LossReport,
         *,
@@ -121,7 +122,7 @@ class Rebuilder(HealingJob):
         state = await self._load(goal) or HealCheckpoint(goal)
         if (self._losses.goal, self._losses.count) != (goal, state.abandoned):
             self._losses = _Losses(goal, state.abandoned)
-        self._losses.in_window.clear()
+        self._losses.in_round.clear()
         await self._run(state)
         if not state.is_complete or await self._goal() != goal:
             missed = max(1, state.waiting, state.walk.partitions_left)
@@ -191,7 +192,7 @@ class Rebuilder(HealingJob):
         return None
 
     async def _settle(
-        self, state: HealCheckpoint, found: Found, failure: Failure | None
+        self, state: HealCheckpoint, found: Entry, failure: Failure | None
     ) -> Failure | None:
         extent = found.reference.extent
         self.blocks_done += len(self._blocks(state.goal, extent))
@@ -201,16 +202,16 @@ class Rebuilder(HealingJob):
             _log.warning("rebuild_waits", data_id=extent.data_id.hex(), cause=failure.cause)
         return failure
 
-    async def _lose(self, state: HealCheckpoint, found: Found, failure: Failure) -> None:  # noqa: ARG002 - part of the interface
-        await self._on_loss(found.slice.partition, found.reference, failure.cause)
+    async def _lose(self, state: HealCheckpoint, found: Entry, failure: Failure) -> None:  # noqa: ARG002 - part of the interface
+        await self._on_loss(found.partition, found.reference, failure.cause)
         extent = found.reference.extent
-        self._losses.in_window.add((extent.data_id, extent.part))
+        self._losses.in_round.add((extent.data_id, extent.part))
         _log.error("rebuild_lost", data_id=extent.data_id.hex(), cause=failure.cause)
 
-    def _after_window(self, state: HealCheckpoint) -> None:
-        """Count the window's losses only now, because a restart repeats an unfinished window."""
+    def _after_round(self, state: HealCheckpoint) -> None:
+        """Count the round's losses only now, because a restart repeats an unfinished round."""
         losses = self._losses
-        state.abandoned = losses.count = losses.count + len(losses.in_window - losses.counted)
+        state.abandoned = losses.count = losses.count + len(losses.in_round - losses.counted)
         if len(losses.counted) < _LOSSES_MAX:
-            losses.counted |= losses.in_window
-        losses.in_window.clear()
+            losses.counted |= losses.in_round
+        losses.in_round.clear()

@@ -34,7 +34,7 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
 
     repairer.heal_throttle.read = read_pace
     node_of = None if peers is None else cast("ClusterDrives", backend.drives).node_of
-    nodes = HealingNodes(repairer.heal_throttle, node_of)
+    nodes = HealingNodes(repairer.heal_throttle, node_of, scrub.parts.scratch_drives)
     rebuilder = Rebuilder(control, catalog, path.data, scrub.report_loss, nodes=nodes)
 
     def directory_of(slot: DriveId) -> str:

@@ -28,7 +28,7 @@ _BUFFERED_BYTES_MAX: Final = 256 * KIB
 
 Direct I/O would need a second request for that page, which costs a seek on a hard disk and as much CPU time as the copy.
 """
-_WHOLE_SYNC_FILES_MIN: Final = 8
+_WHOLE_SYNC_FILES_MIN: Final = 32
 """Fewer files are synced one by one, because a sync of the filesystem also writes back its scattered metadata."""
 
 
@@ -99,26 +99,28 @@ class NewFiles:
         return is_copy_on_write(self._root)
 
     def stage(self, files: ExitStack, parent: Path, prefix: bytes, payload: Buffer) -> int:
-        """Write an unnamed file of a batch, and start to send it to the device. `files` closes the returned descriptor.
+        """Write an unnamed file of a batch. `files` closes the returned descriptor.
 
-        The file goes through the page cache, so that it reaches the device in one piece, right after the previous one.
+        The file goes through the page cache, so that it reaches the device in one piece.
         """
         fd = self._system.open_unnamed(parent)
         files.callback(self._system.close, fd)
         self._system.allocate(fd, len(prefix) + len(payload))
         self._system.write(fd, (prefix, payload))
-        self._system.write_out(fd, waits=False)
         return fd
 
     def sync_staged(self, staged: Sequence[int], on_progress: Callable[[], None]) -> None:
         """Make staged files durable with one journal commit, and drop them from the page cache.
 
-        All data is on the device before the first sync. Each further sync then only flushes an empty cache.
+        All data goes to the device, in its order, before the first sync. Each further sync then only flushes an empty cache.
         """
-        for fd in staged:
-            self._system.write_out(fd, waits=True)
-            on_progress()
-        if self._syncs_as_a_whole and len(staged) >= _WHOLE_SYNC_FILES_MIN:
+        staged = sorted(staged, key=machine.disk_position)
+        for waits in (False, True):
+            for fd in staged:
+                self._system.write_out(fd, waits=waits)
+                on_progress()
+        files_min = 1 if self._is_copy_on_write else _WHOLE_SYNC_FILES_MIN
+        if self._syncs_as_a_whole and len(staged) >= files_min:
             self._system.sync_filesystem(staged[0])
         else:
             for fd in staged:

@@ -39,7 +39,6 @@ BATCH_LIMITS = {
     "objstore.integrity.scrub.rows._ROWS_MAX": 40,
     "objstore.jobs.compress.SAVE_S": 0.0,
     "objstore.jobs.compress.PAGE_VERSIONS": 100,
-    "objstore.jobs.healing._COUNTING_READS": 1,
     "objstore.jobs.job.COUNTED_MAX": 100,
     "objstore.jobs.partition_walk.SLICE_ROWS": 50,
     "objstore.jobs.pitr.STEP_S": 0.0,

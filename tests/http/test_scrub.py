@@ -20,6 +20,7 @@ from objstore.integrity.scrub import (
     rows,
     run,
     service,
+    shard_walk,
     throttle,
 )
 from objstore.integrity.scrub.local import LocalScrub
@@ -73,15 +74,15 @@ def store(opener):
 
 @pytest.fixture
 def on_verify(monkeypatch):
-    """Give a list of coroutine functions, of which each verification of a shard first runs one."""
-    hooks, verify = [], PosixDrive.verify
+    """Give a list of coroutine functions, of which each batch of shard reads first runs one."""
+    hooks, read_batch = [], PosixDrive.read_batch
 
-    async def hooked(self, shard_id):
+    async def hooked(self, requests, depth):
         if hooks:
             await hooks.pop(0)()
-        return await verify(self, shard_id)
+        return await read_batch(self, requests, depth)
 
-    monkeypatch.setattr(PosixDrive, "verify", hooked)
+    monkeypatch.setattr(PosixDrive, "read_batch", hooked)
     return hooks
 
 
@@ -165,7 +166,7 @@ def test_the_list_is_bounded_and_a_damaged_page_makes_the_pass_incomplete(store,
         assert (names.count("scrub_running"), names.count("worker_failed")) == (1, 0)
         assert result["result"] == "incomplete"
         assert "the table objects cannot be read" in result["skipped"][0]
-        assert "some objects of box were not verified" in result["skipped"][1]
+        assert result["skipped"][1].startswith("some shards of partition")
         assert {one["bucket"] for one in await client.unrecoverable()} == {"", "box"}
 
     async def miscounted(_web, client):
@@ -308,7 +309,7 @@ def test_replicas_that_are_all_damaged_repair_each_other(store):
 
 def test_a_pass_can_be_paused_resumed_after_a_restart_and_cancelled(store, on_verify, monkeypatch):
     play, _ = store(1)
-    monkeypatch.setattr(run, "_SLICE_BYTES_MAX", len(BODY))
+    monkeypatch.setattr(shard_walk, "_SLICE_BYTES_MAX", len(BODY))
     monkeypatch.setattr(run, "_CHECKPOINT_S", 0.0)
     monkeypatch.setattr(throttle, "_POLL_S", 1e-9)
     monkeypatch.setattr(throttle, "pause_after", lambda *_, **__: 0.0)
@@ -325,7 +326,8 @@ def test_a_pass_can_be_paused_resumed_after_a_restart_and_cancelled(store, on_ve
         await client.command("start")
         status = await client.until(lambda status: status["state"] == "paused")
         current = status["current"]
-        assert (current["objects"], current["objects_total"], current["percent"]) == (3, 6, 50)
+        assert (current["objects"], current["bytes"]) == (6, 3 * len(BODY))
+        assert 50 < current["percent"] < 60, "the rows are done, and half of the shards"
         assert (await client.command("start", bucket="other"))["code"] == "OperationAborted"
 
     async def resume(_web, client):

@@ -8,9 +8,10 @@ from random import Random
 import anyio
 import pytest
 
-from objstore.integrity.scrub import catch_up, rows, run, service, state, throttle
+from objstore.integrity.scrub import rows, run, service, shard_walk, state, throttle
 from objstore.integrity.scrub.shards import ShardScrub
 from objstore.integrity.store_check import check_store
+from objstore.jobs import partition_walk
 from objstore.service import lost_data
 from objstore.storage.format import PREFIX_BYTES
 from tests.http.conftest import Clock
@@ -28,8 +29,8 @@ def _small_steps(monkeypatch):
     monkeypatch.setattr(throttle, "pause_after", lambda *_, **__: 0.0)
     monkeypatch.setattr(throttle, "_POLL_S", 1e-9)
     monkeypatch.setattr(service._Scrubber, "interval_s", 0.02)
-    monkeypatch.setattr(run, "_SLICE_BYTES_MAX", len(BODY))
-    monkeypatch.setattr(catch_up, "SLICE_ROWS", 4)
+    monkeypatch.setattr(shard_walk, "_SLICE_BYTES_MAX", len(BODY))
+    monkeypatch.setattr(partition_walk, "SLICE_ROWS", 4)
     monkeypatch.setattr(lost_data, "_SKEW_MS", 0)
 
 
@@ -56,10 +57,10 @@ def after_slice(monkeypatch):
     """Give a list of coroutine functions. All of them run when a slice has been read, before its shards are verified."""
     hooks, scrub = [], ShardScrub.scrub
 
-    async def hooked(self, partition, extents):
+    async def hooked(self, extents):
         for hook in hooks:
             await hook(self._record)
-        await scrub(self, partition, extents)
+        await scrub(self, extents)
 
     monkeypatch.setattr(ShardScrub, "scrub", hooked)
     return hooks
@@ -148,7 +149,7 @@ def test_renames_cannot_keep_damage_behind_every_walk(store, after_slice, monkey
     play, directories = store
     monkeypatch.setattr(run, "_QUICK_BYTES", quick_bytes)
     monkeypatch.setattr(run, "_LINK_S", 0.0)
-    step = catch_up.CatchUp.step
+    run_walk = shard_walk.ShardWalk.run
 
     async def write(_web, client):
         await client.put("z", BODY)
@@ -167,9 +168,9 @@ def test_renames_cannot_keep_damage_behind_every_walk(store, after_slice, monkey
 
         async def move_between_walks(self, walk):
             await move(2)
-            return await step(self, walk)
+            return await run_walk(self, walk)
 
-        monkeypatch.setattr(catch_up.CatchUp, "step", move_between_walks)
+        monkeypatch.setattr(shard_walk.ShardWalk, "run", move_between_walks)
         after_slice.append(lambda record: move(1 if record.cursor.walk == state.Walk.LINKS else 3))
         assert ((await client.run())["result"], moves) == ("complete", [])
 
@@ -208,8 +209,9 @@ def test_unreadable_data_is_listed_under_its_new_name_and_moves_no_further(
 
 
 @pytest.mark.parametrize("body", [BODY, b"inline"], ids=["extent", "inline"])
-def test_version_that_becomes_current_is_verified(store, after_slice, monkeypatch, body):
+def test_version_that_becomes_current_is_verified(store, monkeypatch, body):
     play, directories = store
+    scrub_slice = run.ScrubPass._scrub_slice
     monkeypatch.setattr(rows, "_ROWS_MAX", 3)
 
     async def write(web, client):
@@ -220,11 +222,12 @@ def test_version_that_becomes_current_is_verified(store, after_slice, monkeypatc
         return (await web.ask("DELETE", "/box/a")).headers["x-amz-version-id"]
 
     async def story(web, client):
-        async def promote(_record):
-            after_slice.clear()
+        async def promote(self, partition):
+            await scrub_slice(self, partition)
+            monkeypatch.setattr(run.ScrubPass, "_scrub_slice", scrub_slice)
             assert (await web.ask("DELETE", "/box/a", [("versionId", marker)])).status == 204
 
-        after_slice.append(promote)
+        monkeypatch.setattr(run.ScrubPass, "_scrub_slice", promote)
         result = await client.run()
         assert (result["result"], result["found"], result["unrecoverable"]) == ("complete", 1, 1)
         assert [one["key"] for one in await client.unrecoverable()] == ["a"]
@@ -247,7 +250,7 @@ def test_version_that_is_retired_after_its_slice_was_read_is_repaired(
     store, after_slice, monkeypatch, keeper, method
 ):
     play, directories = store
-    monkeypatch.setattr(run, "_SLICE_BYTES_MAX", 2 * len(BODY))
+    monkeypatch.setattr(shard_walk, "_SLICE_BYTES_MAX", 2 * len(BODY))
 
     async def story(web, client):
         async def retire(_record):
@@ -265,6 +268,26 @@ def test_version_that_is_retired_after_its_slice_was_read_is_repaired(
 
     play(story)
     assert check_store(directories).is_whole
+
+
+def test_shards_are_verified_although_release_0_5_has_ended_its_own_walk(store):
+    """That release expects the row scan to have verified the shards of unversioned buckets."""
+    play, directories = store
+
+    async def story(web, client):
+        await client.put("key", BODY)
+        await client.replicated(directories[:1])
+        (job,) = (job for job in web.node.jobs if job.name == "scrubber")
+        rot(directories[0])
+        record = state.PassRecord(1, web.clock.now(), phase=state.Phase.DONE)
+        record.cursor = state.Cursor(state.Walk.LINKS)
+        record.skipped = [state._NO_SHARD_WALK, state._NO_CATCH_UP]
+        saved = state._CODEC.encode(state.ScrubState(current=record))
+        await job._scrub.parts.control.put("scrub/state", saved)
+        result = (await client.until(lambda status: status["last"]))["last"]
+        assert (result["result"], result["repaired"]) == ("complete", 1)
+
+    play(story)
 
 
 def test_older_coordinator_would_end_a_pass_as_incomplete(store):

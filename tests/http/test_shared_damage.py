@@ -11,6 +11,7 @@ from objstore.integrity.scrub import service
 from objstore.integrity.scrub.nodes import Nodes
 from objstore.integrity.store_check import check_store
 from objstore.model.errors import DriveUnavailable, Unavailable
+from objstore.replication.drive_batches import DriveBatches
 from objstore.service import linking, lost_data
 from objstore.storage.format import PREFIX_BYTES
 from objstore.storage.posix_drive import PosixDrive
@@ -151,7 +152,9 @@ def test_a_failed_read_alarms_although_the_control_store_is_slow_and_then_fails(
 
 
 @pytest.mark.parametrize(
-    "call", [(PosixDrive, "ping"), (Nodes, "call"), (PosixDrive, "verify")], ids=lambda one: one[1]
+    "call",
+    [(PosixDrive, "ping"), (Nodes, "call"), (DriveBatches, "verify")],
+    ids=lambda one: one[1],
 )
 def test_a_search_that_cannot_read_something_is_reported_and_repeated(
     make_store, monkeypatch, call

@@ -17,6 +17,7 @@ from objstore.replication.locations import Drives, ShardLocations
 from objstore.rpc.client import RemoteNode
 from objstore.service.lost_data import LostData
 from objstore.service.registry import BucketRegistry
+from objstore.storage import PosixDrive
 
 __all__ = ["ScrubParts"]
 
@@ -45,3 +46,6 @@ class ScrubParts:
     """None on a standalone node."""
     is_coordinator: Callable[[], bool]
     is_contended: Callable[[], Awaitable[bool]]
+
+    def scratch_drives(self) -> list[PosixDrive]:
+        return [one.drive for one in self.sites if one.drive and not one.drive.is_suspended]

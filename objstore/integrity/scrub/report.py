@@ -135,6 +135,14 @@ class Report:
             await self._findings.remove(name, self._known.pop(name))
         return True
 
+    def buckets_with_lost_parts(self) -> set[tuple[PartitionId, bytes]]:
+        """Return the partitions and the IDs of the buckets in which this pass has found parts with unreadable data."""
+        return {
+            (PartitionId(one.partition), one.subject.bucket_id)
+            for one in self._known.values()
+            if one.pass_number == self._record.number and one.data_id and one.subject.upload_id
+        }
+
     async def name_parts(self, owners: Iterable[Subject]) -> None:
         """Add the key and the version ID to the entries of damaged parts."""
         for owner in owners if self._known else ():

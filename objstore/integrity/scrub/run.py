@@ -7,24 +7,21 @@ harmless: verifying and repairing are idempotent.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from copy import copy
-from functools import partial
 from time import monotonic
 from typing import Final
 
-import apsw
 import msgspec
 import structlog
 
-from objstore.integrity.scrub.calls import RowPosition, SliceRequest, Subject
+from objstore.integrity.scrub.calls import RowPosition, SliceRequest
 from objstore.integrity.scrub.catch_up import CatchUp
 from objstore.integrity.scrub.nodes import Nodes, Survey
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.replacement import replace_files
 from objstore.integrity.scrub.replicas import ReplicaScrub
 from objstore.integrity.scrub.report import Report
-from objstore.integrity.scrub.shards import ShardScrub
+from objstore.integrity.scrub.shard_walk import ShardWalk, is_object
 from objstore.integrity.scrub.state import (
     PassRecord,
     Phase,
@@ -34,16 +31,12 @@ from objstore.integrity.scrub.state import (
     read_state,
 )
 from objstore.integrity.scrub.throttle import Throttle
-from objstore.model.errors import ObjstoreError
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId, PartitionId
-from objstore.model.objects import Extent
 
 __all__ = ["ScrubPass"]
 
 _CHECKPOINT_S: Final = 5.0
-_SLICE_BYTES_MAX: Final = 32 * MIB
-"""The position advances by whole slices, so a slice holds only a few seconds of work, or one extent."""
 _SURVEY_S: Final = 30.0
 """Drives come and go during a pass, so the list of catalog files is refreshed."""
 _REPLACEMENT_S: Final = 5.0
@@ -57,6 +50,7 @@ _PROGRESS: Final = (
     "partition",
     "position",
     "objects",
+    "objects_waiting",
     "size_bytes",
     "skipped",
     "unverified",
@@ -81,11 +75,8 @@ class ScrubPass:
         self._throttle = Throttle(parts.settings.scrub_rate_bytes, parts.is_contended, self._poll)
         self._report = Report(parts, nodes, record)
         self._replicas = ReplicaScrub(nodes, record, self._report, self._throttle)
-        self._shards = ShardScrub(parts, record, self._report, self._throttle)
-        self._slice_bytes = min(_SLICE_BYTES_MAX, parts.settings.scrub_rate_bytes)
-        self._catch_up = CatchUp(
-            parts, record, self._shards, self._throttle, self._scrub_rows_again, self._slice_bytes
-        )
+        self._catch_up = CatchUp(parts, record, self._throttle, self._scrub_rows_again)
+        self._shard_walk = ShardWalk(parts, nodes, record, self._report, self._throttle, self._save)
         self._saved_s = monotonic()
         self._survey: Survey | None = None
         self._surveyed_s = 0.0
@@ -108,11 +99,12 @@ class ScrubPass:
                 await self._run_phase()
                 record.phase, record.partition = Phase(record.phase + 1), 0
                 self._survey = None
-            await self._walk(Walk.VERSIONS)
+            await self._shard_walk.run(Walk.SHARDS)
             await lost_data.guard_links((record.started, 2**62))
             if record.size_bytes_total > _QUICK_BYTES:
                 await self._throttle.wait(_LINK_S)
-            await self._walk(Walk.LINKS)
+            await self._shard_walk.run(Walk.LINKS)
+            await self._shard_walk.name_parts()
         except _StoppedError:
             await change_state(self._parts.control, self._store)
             return
@@ -133,8 +125,8 @@ class ScrubPass:
 
     async def _run_phase(self) -> None:
         record = self._record
-        if record.phase > Phase.OBJECTS:
-            await self._walk(Walk.ROWS)
+        while record.phase > Phase.OBJECTS and await self._run_step(self._catch_up.step):
+            pass
         if record.phase is Phase.FILES:
             await self._run_step(self._check_files)
         elif record.phase is Phase.REPLACE:
@@ -142,10 +134,6 @@ class ScrubPass:
         elif record.phase is Phase.OBJECTS or (record.bucket and record.damaged):
             while await self._run_step(self._scrub_next_slice):
                 pass
-
-    async def _walk(self, walk: Walk) -> None:
-        while await self._run_step(partial(self._catch_up.step, walk)):
-            pass
 
     async def _run_step(self, step: Callable[[], Awaitable[bool | None]]) -> bool | None:
         """Run a step. If it skipped something while a catalog file was being replaced, repeat it with the new file."""
@@ -206,33 +194,18 @@ class ScrubPass:
         after = RowPosition()
         if record.position:
             after = msgspec.msgpack.decode(record.position, type=RowPosition)
-        request = SliceRequest(DriveId(""), partition, after, self._bucket_id, self._slice_bytes)
+        request = SliceRequest(DriveId(""), partition, after, self._bucket_id, 2**62)
         found = record.found
         best, end = await self._replicas.scrub_slice(survey, request)
         if record.phase is Phase.OBJECTS:
-            extents = await self._without_versioned(best.extents)
-            await self._shards.scrub(partition, extents)
             record.objects += best.objects
+            record.objects_waiting += min(best.objects, sum(is_object(s) for s, _ in best.extents))
             record.size_bytes += best.inline_bytes + best.saved_bytes
-            record.size_bytes += sum(extent.size for _, extent in extents)
         await self._report.name_parts(best.multipart)
         record.position = b"" if end is None else msgspec.msgpack.encode(end)
         record.partition += end is None
         if record.found != found:
             await self._save()
-
-    async def _without_versioned(
-        self, extents: list[tuple[Subject, Extent]]
-    ) -> list[tuple[Subject, Extent]]:
-        """Leave out the extents that `Walk.VERSIONS` will verify."""
-        for bucket_id in {subject.bucket_id for subject, _ in extents}:
-            with suppress(ObjstoreError, apsw.Error):
-                bucket = await self._report.bucket(bucket_id)
-                if bucket is not None and await self._catch_up.is_versioned(bucket):
-                    extents = [
-                        (s, e) for s, e in extents if s.upload_id or s.bucket_id != bucket_id
-                    ]
-        return extents
 
     async def _scrub_rows_again(self, request: SliceRequest) -> RowPosition | None:
         return (await self._replicas.scrub_slice(await self._current_survey(), request))[1]

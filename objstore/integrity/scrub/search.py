@@ -70,7 +70,7 @@ class NameSearch:
             is_listed = self._report.is_listed(subject, extent)
             if not is_listed:
                 self._record.skipped.clear()
-                await self._shards.scrub(partition, [(subject, extent)])
+                await self._shards.scrub([(partition, subject, extent)])
             if is_listed or self._report.losses_count > count:
                 self._lost.add(key)
             elif self._record.skipped:

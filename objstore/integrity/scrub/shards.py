@@ -7,7 +7,7 @@ partition's leader still has the same extent afterwards: a delete or a move chan
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -20,8 +20,8 @@ from objstore.integrity.scrub.pruning import current_extent
 from objstore.integrity.scrub.report import Report
 from objstore.integrity.scrub.state import PassRecord
 from objstore.integrity.scrub.throttle import Throttle
-from objstore.jobs.partition_walk import Slice
-from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.jobs.reference_lookup import look_up
+from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.state_machine.records import RepairItem
 from objstore.model.errors import (
     Corrupt,
@@ -34,19 +34,19 @@ from objstore.model.errors import (
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId, DriveId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import Extent
-from objstore.model.restore_window import KEPT, RETIRED, object_key_of
 from objstore.replication.coding import shard_bytes
+from objstore.replication.drive_batches import DriveBatches
 from objstore.storage import ShardId
+from objstore.storage.drive import ShardRequest
 from objstore.storage.format import PREFIX_BYTES
+from objstore.tasks import gather
 
 __all__ = ["ShardScrub"]
 
-_STEP_BYTES: Final = 4 * MIB
-_STEP_SHARDS: Final = 16
-"""A step ends when one drive has reached either limit."""
-_READS_PER_DRIVE: Final = 4
-"""Half of a drive's threads, so that a client's read never waits for one."""
-_TIMEOUT_S: Final = 60.0
+_STEP_BYTES: Final = 8 * MIB
+_STEP_SHARDS: Final = 128
+"""A step ends when one drive has reached either limit. Each drive reads its part as one batch, with one thread."""
+_TIMEOUT_S: Final = 120.0
 
 _log = structlog.get_logger("objstore.scrub")
 
@@ -58,10 +58,10 @@ class _Shard(NamedTuple):
     """None if the record lists the shard as missing. The repair queue then has it."""
 
     @property
-    def file_bytes(self) -> int:
+    def payload_bytes(self) -> int:
         extent = self.extent
         block_bytes = min(extent.block_size, extent.size - self.shard_id.block * extent.block_size)
-        return PREFIX_BYTES + shard_bytes(extent.scheme, block_bytes)
+        return shard_bytes(extent.scheme, block_bytes)
 
 
 class _Faults:
@@ -89,13 +89,12 @@ class ShardScrub:
         self._record = record
         self._report = report
         self._throttle = throttle
+        self._batches = DriveBatches()
 
-    async def scrub(
-        self, partition: PartitionId, extents: Sequence[tuple[Subject, Extent]]
-    ) -> None:
+    async def scrub(self, extents: Sequence[tuple[PartitionId, Subject, Extent]]) -> None:
         """Verify every shard of the extents, and repair or report those that are damaged."""
-        faults = await self._verify([extent for _, extent in extents])
-        for subject, extent in extents:
+        faults = await self._verify([extent for *_, extent in extents])
+        for partition, subject, extent in extents:
             try:
                 await self._settle(partition, subject, extent, faults[extent])
             except ObjstoreError as error:
@@ -163,12 +162,10 @@ class ShardScrub:
         self, partition: PartitionId, subject: Subject, extent: Extent
     ) -> Reference | None:
         """Return the hidden row in which a restore window or a snapshot keeps a version that was just removed."""
-        for prefix in (RETIRED, KEPT) if subject.key else ():
-            key = prefix + object_key_of(subject.key)
-            at = ReferencePosition(bucket_id=subject.bucket_id, key=key)
-            if found := await Slice(partition, at, at, ()).look_up(self._parts.catalog, extent):
-                return found
-        return None
+        if not subject.key:
+            return None
+        old = Reference(extent, BucketId(subject.bucket_id), ObjectKey(subject.key))
+        return await look_up(self._parts.catalog, partition, old)
 
     async def _confirm(self, extent: Extent, block: int, repaired: Sequence[ShardId]) -> None:
         """Read the repaired shards back from where the record now has them."""
@@ -206,31 +203,25 @@ class ShardScrub:
         for version in {extent.ring_version for extent in extents}:
             await self._parts.locations.catch_up(version)
         for step, drive_bytes in self._steps(extents):
-            await asyncio.gather(
-                *(
-                    self._read_each(shards[first::_READS_PER_DRIVE], faults)
-                    for shards in step.values()
-                    for first in range(min(len(shards), _READS_PER_DRIVE))
-                )
-            )
+            await gather(self._check(shard, faults[shard.extent]) for shard in step)
             await self._throttle.step(drive_bytes)
         return faults
 
-    def _steps(
-        self, extents: Sequence[Extent]
-    ) -> Iterator[tuple[dict[DriveId | None, list[_Shard]], int]]:
-        """Yield the shards of each step by drive, and the most bytes that one drive reads."""
-        step: dict[DriveId | None, list[_Shard]] = defaultdict(list)
+    def _steps(self, extents: Sequence[Extent]) -> Iterator[tuple[list[_Shard], int]]:
+        """Yield the shards of each step, and the most bytes that one drive reads."""
+        step: list[_Shard] = []
         sizes: Counter[DriveId | None] = Counter()
+        counts: Counter[DriveId | None] = Counter()
         for extent in extents:
             for block in range(extent.blocks_count):
                 for shard in self._shards(extent, block):
-                    step[shard.slot].append(shard)
-                    sizes[shard.slot] += shard.file_bytes
+                    step.append(shard)
+                    sizes[shard.slot] += PREFIX_BYTES + shard.payload_bytes
+                    counts[shard.slot] += 1
                 most_bytes = max(sizes.values())
-                if most_bytes >= _STEP_BYTES or max(map(len, step.values())) >= _STEP_SHARDS:
+                if most_bytes >= _STEP_BYTES or max(counts.values()) >= _STEP_SHARDS:
                     yield step, most_bytes
-                    step, sizes = defaultdict(list), Counter()
+                    step, sizes, counts = [], Counter(), Counter()
         if step:
             yield step, max(sizes.values())
 
@@ -238,18 +229,16 @@ class ShardScrub:
         places = shard_places(self._parts.locations, extent, block)
         return [_Shard(extent, place.shard, place.slot) for place in places]
 
-    async def _read_each(self, shards: Sequence[_Shard], faults: dict[Extent, _Faults]) -> None:
-        for shard in shards:
-            found = faults[shard.extent]
-            if shard.slot is None:
-                found.degraded.add(shard.shard_id.block)
-            elif (error := await self._read(shard)) is None:
-                continue
-            elif isinstance(error, Corrupt) and not isinstance(error, UnknownFormat):
-                found.damaged[shard] = error
-            else:
-                found.is_partial = True
-                self._record.skip(f"shards on drive {shard.slot} were not read: {error.message}")
+    async def _check(self, shard: _Shard, found: _Faults) -> None:
+        if shard.slot is None:
+            found.degraded.add(shard.shard_id.block)
+        elif (error := await self._read(shard)) is None:
+            return
+        elif isinstance(error, Corrupt) and not isinstance(error, UnknownFormat):
+            found.damaged[shard] = error
+        else:
+            found.is_partial = True
+            self._record.skip(f"shards on drive {shard.slot} were not read: {error.message}")
 
     async def _read(self, shard: _Shard) -> ObjstoreError | None:
         drive = None if shard.slot is None else self._parts.drives.get(shard.slot)
@@ -257,7 +246,7 @@ class ShardScrub:
             return DriveUnavailable("the drive is offline")
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                await drive.verify(shard.shard_id)
+                await self._batches.verify(drive, ShardRequest(shard.shard_id, shard.payload_bytes))
         except TimeoutError:
             return DriveUnavailable("the drive does not respond")
         except ObjstoreError as error:

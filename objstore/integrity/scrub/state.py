@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from objstore.cluster.control.keys import SCRUB_KEY
 from objstore.cluster.control.store import ControlStore
+from objstore.jobs.partition_walk import PartitionWalk
 from objstore.model.errors import Corrupt, OperationAborted
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import DriveId
@@ -35,10 +36,16 @@ _SKIPPED_MAX: Final = 20
 _REASON_CHARS_MAX: Final = 300
 _OBJECT_WEIGHT_BYTES: Final = 256 * 1024
 """For the progress estimate, an object costs as much time as reading this many bytes."""
+_EXTENT_WEIGHT_BYTES: Final = 192 * 1024
+"""The part of that which counts only when the object's shards are verified."""
 _RETRY_S: Final = 24 * 3600.0
 """The wait after an incomplete or cancelled pass, unless the interval is shorter."""
-_NO_CATCH_UP: Final = "an older release does not verify versioned and renamed objects for a pass that a newer one began"
+_NO_SHARD_WALK: Final = (
+    "an older release does not verify all shards for a pass that a newer one began"
+)
 """Stored as a skip of the current pass, and removed on reading. An older coordinator therefore ends the pass as incomplete."""
+_NO_CATCH_UP: Final = "an older release does not verify versioned and renamed objects for a pass that a newer one began"
+"""Release 0.5.0 stores this in the same way."""
 
 Result: TypeAlias = Literal["running", "complete", "incomplete", "cancelled"]
 
@@ -49,7 +56,7 @@ class Phase(IntEnum):
     FILES = 0
     """Read each catalog file from its drive and check its structure."""
     OBJECTS = 1
-    """Verify the catalog rows and the shards that they refer to."""
+    """Verify the catalog rows."""
     OTHER_ROWS = 2
     """Verify the rows of all buckets, before a pass over one bucket replaces a catalog file."""
     REPLACE = 3
@@ -58,18 +65,18 @@ class Phase(IntEnum):
 
 
 class Walk(IntEnum):
-    """The walks of `catch_up`, in order."""
+    """The walks after the row scan, in order (`catch_up`, `shard_walk`)."""
 
     ROWS = 0
     """Verify the rows of versioned buckets again, with their inline data."""
-    VERSIONS = 1
-    """Verify the shards of their versions, which the row scan has left out. The reference walk misses no version."""
+    SHARDS = 1
+    """Verify the shards of all versions and parts."""
     LINKS = 2
     """Verify the shards that got a new name during the pass. Gateways verify those that they link once more."""
 
 
 class Cursor(NamedTuple):
-    """A place in the walks: a bucket's name, the index of one of its partitions, and the encoded position in that."""
+    """The current walk. `Walk.ROWS` is at a bucket, the index of one of its partitions, and the encoded position in that."""
 
     walk: int = 0
     bucket: str = ""
@@ -109,6 +116,12 @@ class PassRecord(Struct, array_like=True):
     file_position: tuple[DriveId, int] | None = None
     """The catalog file that is being read, and the offset of its next range."""
     cursor: Cursor = Cursor()
+    shards_left: PartitionWalk | None = None
+    """What the current walk over shards has to read from the catalog; None for everything."""
+    verified_until: bytes = b""
+    """Of those extents, it has verified the ones up to this `disk_key`."""
+    objects_waiting: int = 0
+    """The part of `objects` whose shards are not verified yet."""
 
     @property
     def percent(self) -> float:
@@ -116,6 +129,7 @@ class PassRecord(Struct, array_like=True):
         if self.result in {"complete", "incomplete"}:
             return 100.0
         done = self.size_bytes + self.objects * _OBJECT_WEIGHT_BYTES
+        done -= self.objects_waiting * _EXTENT_WEIGHT_BYTES
         total = self.size_bytes_total + self.objects_total * _OBJECT_WEIGHT_BYTES
         return min(99.9, round(100 * done / max(1, total), 1))
 
@@ -214,7 +228,7 @@ async def change_state(control: ControlStore, change: Callable[[ScrubState], Non
 
 def _encode(state: ScrubState) -> bytes:
     record = state.current and replace(
-        state.current, skipped=[*state.current.skipped, _NO_CATCH_UP]
+        state.current, skipped=[*state.current.skipped, _NO_SHARD_WALK]
     )
     return _CODEC.encode(replace(state, current=record))
 
@@ -227,6 +241,10 @@ async def _read(control: ControlStore) -> tuple[ScrubState, int]:
         state = _CODEC.decode(item.value)
     except Corrupt:
         return ScrubState(), item.revision  # Only the schedule and the position are lost.
-    if state.current is not None and _NO_CATCH_UP in state.current.skipped:
-        state.current.skipped.remove(_NO_CATCH_UP)
+    if (record := state.current) is not None:
+        markers = {_NO_SHARD_WALK, _NO_CATCH_UP}
+        if markers <= set(record.skipped) and record.cursor.walk > Walk.SHARDS:
+            # Release 0.5.0 has continued a newer pass, and its walk covers only versioned buckets.
+            record.cursor = Cursor(Walk.SHARDS)
+        record.skipped = [one for one in record.skipped if one not in markers]
     return state, item.revision

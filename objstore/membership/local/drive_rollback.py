@@ -20,8 +20,10 @@ from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
 from objstore.drives.directories import DataDirectories
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk, Slice
+from objstore.jobs.partition_walk import PartitionWalk, Slice
 from objstore.jobs.rebuild import mark_for_rebuild, marked_for_rebuild
+from objstore.jobs.reference_lookup import look_up
+from objstore.metadata.reference_scan import ScannedCatalog
 from objstore.metadata.replicas.discard_check import read_progress
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.log import LogEnd
@@ -98,7 +100,7 @@ class RollbackCheck(Job):
     def __init__(
         self,
         control: ControlStore,
-        catalog: ReferenceWalk,
+        catalog: ScannedCatalog,
         drives: Drives,
         rings: ShardLocations,
         local: DataDirectories,
@@ -128,9 +130,9 @@ class RollbackCheck(Job):
         return JobState.BUSY
 
     async def _check(self, piece: Slice) -> None:
-        for extent in (reference.extent for reference in piece.references):
-            if await self._lacks_shard(extent):
-                current = await piece.look_up(self._catalog, extent)
+        for reference in piece.references:
+            if await self._lacks_shard(extent := reference.extent):
+                current = await look_up(self._catalog, piece.partition, reference)
                 if current and current.extent == extent:  # It was not deleted or moved meanwhile.
                     slots = [each.slot for each in self._local.listed if each.drive]
                     await _rebuild(self._control, slots, data_id=extent.data_id.hex())

@@ -15,6 +15,7 @@ from objstore.jobs.healing import HealingNodes
 from objstore.jobs.rebalance_progress import read_progress
 from objstore.jobs.rebuild import Rebuilder, mark_for_rebuild, marked_for_rebuild
 from objstore.jobs.repair import MoveGuard
+from objstore.metadata.sqlite.reference_pages import ScanStep
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import Unavailable, UnreadableData
 from objstore.model.limits import MIB
@@ -54,6 +55,9 @@ class Node:
 
     async def catch_up(self, _ring_version):
         pass
+
+    async def scan(self, _request):
+        return ScanStep()
 
     async def readable(self, partition, _after, *, limit):
         extent = self.extents.get(partition)
@@ -140,7 +144,7 @@ def test_extents_are_rebuilt_by_the_nodes_that_hold_them(play, peer_is):
 
 def test_every_node_shows_the_progress_and_the_time_left(play, monkeypatch):
     monkeypatch.setattr(healing, "_SAVE_EVERY_S", 0.0)
-    monkeypatch.setattr(healing, "_WINDOW_EXTENTS", 15)
+    monkeypatch.setattr(healing, "_ROUND_EXTENTS_MAX", 15)
 
     async def story(control):
         coordinator, other, seen = Node(control), Node(control), []

@@ -171,7 +171,7 @@ def test_rebalance_ends_although_every_walk_is_interrupted(run, monkeypatch):
             with suppress(Unavailable):
                 await Grown(world).mover.work()
         assert await is_balanced(world.control, 7)
-        assert max(Counter(reads).values()) == 3
+        assert max(Counter(read for read in reads if read[1] is None).values()) <= 3
 
     run(story, drives_count=3, scheme=OLD)
 

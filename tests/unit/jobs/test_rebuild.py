@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import anyio
 import pytest
+from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.jobs.rebuild import Rebuilder, mark_for_rebuild
 from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.sqlite.reference_pages import ScanStep
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.model.errors import DriveUnavailable, QuorumNotReached, UnreadableData
 from objstore.model.names import DataId, DriveId
@@ -53,14 +55,14 @@ class World:
     async def report_loss(self, partition, reference, _cause):
         self.lost.append((partition, reference.extent))
 
+    async def scan(self, _request):
+        return ScanStep()
+
     async def readable(self, partition, after, *, limit):
-        assert limit > 1
-        found = list(map(Reference, self.extents_of.get(partition, [])))
-        start = after.sub if after else 0
-        end = start + 2
-        return found[start:end], ReferencePosition(key=b"\xff", sub=end) if end < len(
-            found
-        ) else None
+        """Each extent has its data ID as the key."""
+        extents, start = self.extents_of.get(partition, []), after.key if after else b""
+        found = [Reference(one, b"", one.data_id) for one in extents if one.data_id >= start]
+        return found[:2], ReferencePosition(key=found[2].key) if found[2:] else None
 
     async def repair(self, extent, block, *, expected):
         assert list(expected) == [SLOT]
@@ -83,8 +85,8 @@ ALL = [(0, 0), (2, 0), (8, 0), (8, 1), (8, 2)]
 
 @pytest.fixture
 def world(monkeypatch):
-    """Each slice with work is a window of its own."""
-    monkeypatch.setattr("objstore.jobs.healing._WINDOW_EXTENTS", 1)
+    """Each extent is a round of its own."""
+    monkeypatch.setattr("objstore.jobs.healing._ROUND_EXTENTS_MAX", 1)
     return World()
 
 
@@ -267,19 +269,14 @@ def test_a_drive_that_was_wiped_again_meanwhile_is_filled_again(world, story):
     """What was copied before the second wipe is gone."""
 
     async def scenario(control, rebuilder):
-        marks = [SLOT]
-        world.on_repair = lambda: marks and world.again.append(marks.pop())
-        world.again = []
-        walk = world.readable
+        async def wipe(_seconds):
+            if world.repaired == ALL[:2]:
+                await mark_for_rebuild(control, SLOT)
 
-        async def extents(partition, after, *, limit):
-            if world.again and partition == PARTITIONS_COUNT - 1:
-                await mark_for_rebuild(control, world.again.pop())
-            return await walk(partition, after, limit=limit)
-
-        world.readable = extents
+        rebuilder.pause = wipe
         await rebuilder.work()
         assert await is_marked(control)
+        rebuilder.pause = world.pause
         await rebuilder.work()
         assert world.repaired == ALL[:2] + ALL
         assert not await is_marked(control)
@@ -346,13 +343,14 @@ async def interrupt_at_last_partition(world, rebuilder):
     read = world.readable
 
     async def extents(partition, after, *, limit):
-        if partition == PARTITIONS_COUNT - 1 and world.repaired:
+        if partition == PARTITIONS_COUNT - 1:
             raise DriveUnavailable("the partition has no leader")
         return await read(partition, after, limit=limit)
 
     world.readable = extents
-    with pytest.raises(DriveUnavailable):
-        await rebuilder.work()
+    for _pass in ("counting", "healing"):
+        with pytest.raises(DriveUnavailable):
+            await rebuilder.work()
     world.readable = read
     assert world.repaired == ALL[:2]
     world.repaired.clear()
@@ -383,7 +381,7 @@ def test_rebuild_after_election_resumes_within_partition(world, story, monkeypat
             await rebuilder.work()
         world.repaired.clear()
         await new_coordinator(control, world).work()
-        assert world.repaired == ALL[1:]
+        assert world.repaired == ALL[2:]
         assert not await is_marked(control)
 
     story(scenario)
@@ -411,7 +409,6 @@ def test_rebuild_with_unreadable_partition_continues_with_others(world, story):
         for _pass in ("counting", "healing"):
             with pytest.raises(DriveUnavailable):
                 await rebuilder.work()
-        assert await missed_in_pass(rebuilder) == 1
         assert world.repaired == ALL[2:]
         assert await is_marked(control)
         world.readable = read
@@ -434,6 +431,26 @@ def test_rebuild_progress_after_another_loss_is_discarded(world, story, change):
             await mark_for_rebuild(control, SPARE if change == "second loss" else SLOT)
         await new_coordinator(control, world).work()
         assert world.repaired == ALL
+
+    story(scenario)
+
+
+def test_extent_of_a_ring_that_cannot_be_loaded_blocks_no_others(world, story, monkeypatch):
+    async def catch_up(_self, ring_version):
+        if ring_version == 2:
+            raise DriveUnavailable("the ring is unknown")
+
+    async def scenario(control, rebuilder):
+        world.extents_of[0][0] = replace(extent_of(0), ring_version=2)
+        with monkeypatch.context() as patch:
+            patch.setattr(Homes, "catch_up", catch_up)
+            for _pass in ("counting", "healing"):
+                with pytest.raises(DriveUnavailable):
+                    await rebuilder.work()
+        assert world.repaired == ALL[1:]
+        await rebuilder.work()
+        assert ALL[0] in world.repaired
+        assert not await is_marked(control)
 
     story(scenario)
 

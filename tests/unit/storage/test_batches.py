@@ -44,6 +44,7 @@ class Batched(Scripted):
 @pytest.fixture(params=[True, False], ids=["dedicated", "shared"])
 def is_dedicated(request, monkeypatch):
     monkeypatch.setattr(new_files, "syncs_as_a_whole", lambda _: request.param)
+    monkeypatch.setattr(new_files, "_WHOLE_SYNC_FILES_MIN", COUNT)
     return request.param
 
 
