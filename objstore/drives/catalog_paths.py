@@ -20,7 +20,7 @@ _log = structlog.get_logger("objstore.drives")
 def with_catalog_drives(directories: Sequence[Path]) -> tuple[tuple[Path, ...], tuple[Path, ...]]:
     """Return the data directories and the catalog directories, including those that the store marks name. Blocks.
 
-    A recorded path is added if it holds a catalog drive of the store, or hangs. A copy or a snapshot of the store names the
+    A recorded path is added if it holds a catalog drive of the store, or hangs. A copy of the store names the
     catalog drives of the original, so only the marks of directories that are in their recorded places are followed.
     """
     labels = read_labels(directories)

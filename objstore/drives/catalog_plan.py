@@ -26,7 +26,8 @@ def reject_wrong_roles(probes: Sequence[DirectoryProbe], known: RecordedLayout |
         if s.drive and (role := role_of(s.drive)) != s.role:
             raise StartupError(
                 f"{s.path} holds a {role} drive, but is listed as a {s.role} directory",
-                next_step=f"{_LIST_AS[role]}. To change its role, retire it with `objstore-node drive retire`, then empty it",
+                next_step=f"{_LIST_AS[role]}. To change its role, retire it with "
+                f"`objstore-node drive retire {s.path}`, then move its contents aside",
             )
         if expected and not (s.drive or s.is_prepared) and s.role not in map(role_of, expected):
             role = role_of(expected[0])

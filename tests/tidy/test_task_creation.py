@@ -34,6 +34,7 @@ ALLOWED = {
     "a thread that passes each error to a caller": [
         "child",
         "metadata/replicas/read_thread",
+        "metadata/sqlite/checkpointer",
         "threads",
     ],
     "a thread whose failure takes its drive out of service": ["metadata/replicas/store"],

@@ -27,7 +27,7 @@ class StorageSettings:
     catalog_dirs: tuple[Path, ...] = per_node(
         Kind.PATHS,
         "Directories on SSDs, one per drive, that hold catalog replicas and no shards. They speed up listings, lookups and "
-        "small objects of a store on hard disks. To stop using one, run `objstore-node drive retire` first.",
+        "small objects of a store on hard disks. To stop using one, run `objstore-node drive retire DIR` first.",
         default=(),
         flag="--catalog-dir",
         danger="Release 0.5.0 cannot open a store that has had a catalog drive.",

@@ -140,7 +140,7 @@ class ClusterSurvey:
             if members.get(records[node].address)
         )
         if members:
-            twins = await read_twins(self.control)
+            twins = {ReplicaId(drive) for drive in await read_twins(self.control)}
             independent = ([r for r in statuses[n].usable if r not in twins] for n in nodes)
             mirrors = tuple(usable[r] for replicas in independent for r in replicas[:copies])
             voters.append(voting_group("etcd", len(members), serving)._replace(mirrors=mirrors))

@@ -100,7 +100,9 @@ class MultidriveBackend(Backend):
         ]
         replicas, counted = self.host.statistics(hung=hung), self.inventory.counted()
         drives = [one for one in counted if one.role != CATALOG_ROLE]
-        offline = Counter(one.role for one in counted if one.cause or one.drive_id in hung)
+        offline = Counter(
+            one.role for one in counted if one.cause or ReplicaId(one.drive_id) in hung
+        )
         return Availability(
             len(drives),
             offline[DATA_ROLE],

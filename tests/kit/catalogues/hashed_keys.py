@@ -14,6 +14,7 @@ from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.state_machine.commands import Command, OpenShard
 from objstore.metadata.stores import CatalogStore
+from objstore.model.names import PartitionId
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 BUCKET = bucket_record()
@@ -31,7 +32,9 @@ def puts(kit: CommandKit, numbers: Iterable[int]) -> Iterable[Command]:
         yield kit.put(key, key * 12) if number % 4 else kit.put_extent(key, 100_000)
 
 
-async def submit(catalog: SqlCatalog, commands: Iterable[Command], partition=PARTITION) -> None:
+async def submit(
+    catalog: SqlCatalog, commands: Iterable[Command], partition: PartitionId = PARTITION
+) -> None:
     listed = list(commands)
     for start in range(0, len(listed), 500):
         await asyncio.gather(

@@ -55,7 +55,7 @@ class CatalogDisk:
 class _File(apsw.VFSFile):
     disk: CatalogDisk | None = None
 
-    def xRead(self, amount, offset):  # noqa: N802 - SQLite's name
+    def xRead(self, amount: int, offset: int) -> bytes:  # noqa: N802 - SQLite's name
         if self.disk is not None and offset:  # Each new connection reads the first page.
             self.disk.read(offset, amount)
         return super().xRead(amount, offset)
@@ -64,7 +64,7 @@ class _File(apsw.VFSFile):
 class _Vfs(apsw.VFS):
     disk: CatalogDisk | None = None
 
-    def xOpen(self, name, flags):  # noqa: N802 - SQLite's name
+    def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> apsw.VFSFile:  # noqa: N802 - SQLite's name
         file = _File("", name, flags)
         if self.disk and isinstance(name, apsw.URIFilename):
             file.disk = self.disk if name.filename() == str(self.disk.path) else None
