@@ -60,6 +60,9 @@ SAFE_TO_DROP = {
     "LateWriteWindow.walk_started",
     "PassRecord.file_position",
     "PassRecord.cursor",
+    "PassRecord.shards_left",
+    "PassRecord.verified_until",
+    "PassRecord.objects_waiting",
 }
 """Stored fields that are written at any level, although an older node drops them."""
 

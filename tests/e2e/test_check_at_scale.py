@@ -29,13 +29,13 @@ PAGE_ROWS = 5
 
 @pytest.fixture(scope="module")
 def written(tmp_path_factory):
-    """A stopped store with three versions of each key, each in a shard file."""
+    """A stopped store with three different versions of each key, each in a shard file."""
     directory = tmp_path_factory.mktemp("check") / "store"
     with S3Server([directory], buckets=["box"]) as server:
         s3 = boto3.client("s3", **server.client_arguments())
         s3.put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
-        for key in 3 * KEYS:
-            s3.put_object(Bucket="box", Key=key, Body=bytes(140_000))
+        for number, key in enumerate(3 * KEYS):
+            s3.put_object(Bucket="box", Key=key, Body=bytes(140_000 + number))
         server.stop()
     return directory
 
