@@ -228,6 +228,20 @@ def _busy_machine():
         yield
 
 
+@pytest.fixture(autouse=True)
+def _own_logging():
+    """A command that runs in this process configures logging. Later tests inherit neither that, nor loggers that have cached it."""
+    before, configure = structlog.get_config(), structlog.configure
+
+    def without_cache(**options):
+        configure(**options | {"cache_logger_on_first_use": False})
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(structlog, "configure", without_cache)
+        yield
+    configure(**before)
+
+
 @pytest.fixture
 def set_timeouts(monkeypatch):
     """A function that changes fields of this process's `Timeouts` until the test ends."""
