@@ -53,9 +53,13 @@ SAFE_TO_DROP = {
     "RestoreRun.plan",
     "RestoreRun.allows_data_loss",
     "RestoreRun.deletes_after_failures",
-    # The job then repeats work (docs/formats/control.md, docs/formats/scrub.md).
+    # The job then repeats work (docs/formats/control.md, docs/formats/scrub.md, docs/formats/sweep.md).
+    "CatalogPosition.scan",
     "PartitionWalk.pending_ranges",
     "PartitionWalk.failed_ranges",
+    "PartitionWalk.attempts",
+    "HealCheckpoint.tried_until",
+    "HealCheckpoint.lowest_urgency",
     "LateWriteWindow.walk",
     "LateWriteWindow.walk_started",
     "PassRecord.file_position",

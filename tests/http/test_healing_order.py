@@ -38,6 +38,11 @@ def job_of(web, name):
     return next(job for job in web.node.jobs if job.name == name)
 
 
+async def aligned(web):
+    """Wait until the catalog replicas have moved too, which is independent of the shards."""
+    await until(lambda: not web.node.replica_statistics().unaligned)
+
+
 @pytest.fixture
 def store(opener, monkeypatch):
     """Give a function that runs a story on the first directories, and the directories. Four of them hold `COUNT` objects."""
@@ -101,10 +106,11 @@ def test_shards_that_are_rebuilt_while_the_drive_syncs_share_its_next_batch(stor
         control = job_of(web, "rebuilder")._control
         await until(lambda: sum(map(len, batches[directories[3]])) == count)
         await until(lambda: marked_for_rebuild(control), accept=lambda marks: not marks)
+        await aligned(web)
 
     play(story)
     assert len(batches[directories[3]]) <= 2 < count
-    assert check_store(directories[:4]).is_whole
+    assert (result := check_store(directories[:4])).is_whole, list(result.lines())
 
 
 def test_scrub_reads_each_shard_once_in_order_although_it_is_paused(store, monkeypatch):
@@ -171,6 +177,7 @@ def test_rebalance_follows_objects_that_change_after_they_were_planned(store, mo
             references, _ = await mover._catalog.readable(partition, None, limit=1_000)
             urgencies.extend([await mover._urgency(one.extent) for one in references])
         assert (await web.ask("GET", f"/box/{key(30)}")).body == BODY
+        await aligned(web)
 
     urgencies = []
     play(keep_history)
@@ -178,4 +185,4 @@ def test_rebalance_follows_objects_that_change_after_they_were_planned(store, mo
     play(story, 5)
     assert urgencies == [0] * COUNT
     assert list(directories[4].glob("shards/*/*"))
-    assert check_store(directories).is_whole
+    assert (result := check_store(directories)).is_whole, list(result.lines())

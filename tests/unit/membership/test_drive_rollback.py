@@ -13,6 +13,7 @@ from objstore.membership.local import drive_rollback
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.discard_check import ReplicaProgress
 from objstore.metadata.replicas.log import LogEnd
+from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import DriveUnavailable, ShardMissing
 from objstore.model.objects import Scheme
 from objstore.rpc.router import Router
@@ -72,7 +73,7 @@ def test_only_a_missing_local_shard_causes_a_rebuild_after_a_crash(play, errors,
         if is_first and event == "no leader at first":
             raise DriveUnavailable
         has_object = partition == 3 and (is_first or event != "deleted meanwhile")
-        return [SimpleNamespace(extent=extent)] * has_object, None
+        return [Reference(extent)] * has_object, None
 
     def drive(slot):
         async def stat(_shard):
