@@ -230,7 +230,7 @@ def _busy_machine():
 
 @pytest.fixture(autouse=True)
 def _own_logging():
-    """A command that runs in this process configures logging. Later tests inherit neither that, nor loggers that have cached it."""
+    """A command in this process configures logging. Later tests inherit neither that, nor loggers that have cached it."""
     before, configure = structlog.get_config(), structlog.configure
 
     def without_cache(**options):
