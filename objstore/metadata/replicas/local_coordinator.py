@@ -237,7 +237,7 @@ class LocalCoordinator(ReplicaHost):
         if not unaligned:
             return
         usable = self._usable()
-        kept = self.away.union(*self._members.wanted.values())
+        kept = self.away.union(self._stores, *self._members.wanted.values())
         view = self._view(lambda _partition, voters: voters)
         steps = next_steps(view, unaligned, usable=usable, kept=kept)
         for partition, gone in steps.aligning.items():
