@@ -9,9 +9,11 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.kit.machines.coded_cluster import BUCKET
+from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import CURRENT, extract_release
 from tests.kit.machines.ssd_store import SsdStore
+from tests.kit.machines.tuning import with_timeouts
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import require
@@ -22,8 +24,11 @@ BOTH = "The store depends on both"
 
 
 @contextmanager
-def small_store(*, drives=1, ssds=1):
-    with quick_directory() as folder, SsdStore(folder, drives=drives, ssds=[ssds]) as store:
+def small_store(*, drives=1, ssds=1, tuned=SMALL):
+    with (
+        quick_directory() as folder,
+        SsdStore(folder, drives=drives, ssds=[ssds], tuned=tuned) as store,
+    ):
         yield store
 
 
@@ -244,6 +249,29 @@ def test_full_drives_reject_uploads_and_a_pulled_drive_returns():
         drives.unmount(1)
         drives.mount_saved(1)
         wait_until(lambda: upload_status(store, 100) == 200, store.log_tails)
+        store.verify()
+
+
+def test_a_drive_that_is_too_small_keeps_its_margin_and_can_be_retired():
+    require("drives")
+    with (
+        small_store(ssds=0, tuned=SMALL | with_timeouts(copy_stall_s=1.0)) as store,
+        LoopDrives(store.folder / "loops", count=1, size_mib=48) as drives,
+    ):
+        store.begin()
+        store.put([f"inline/{number}" for number in range(400)], 120_000)
+        (ssd,) = drives.directories
+        store.restart_with(0, ssd)
+        wait_until(
+            lambda: "too little space for more replicas" in store.command("status").stdout,
+            store.log_tails,
+            every_s=0.5,
+        )
+        store.write("meanwhile")
+        store.restart_with(0, ssd)
+        give_up(store, ssd)
+        store.restart_with(0)
+        store.wait_until_healthy()
         store.verify()
 
 

@@ -45,6 +45,10 @@ class StagingStore(Protocol):
         """Return the digest of the batches that the partition's latest image transfer has stored."""
         ...
 
+    def require_room(self) -> None:
+        """Raise `StorageFull` if the drive must not take more rows of an image. Blocks."""
+        ...
+
     @property
     def queued(self) -> int:
         """The number of events that are waiting for the replica store's writer thread."""
@@ -68,6 +72,7 @@ class LocalReceiver:
         self._store = store
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
+        self._store.require_room()
         settled: Future[bool] = Future()
         self._store.post(Stage(partition, copy, piece, settled.set_result))
         try:
