@@ -204,6 +204,12 @@ class _Line:
     help="Read only this share of the shards that the previous backup has. The share rotates, so with 10, ten backups in a row "
     "verify all of them. New shards and the catalog are always verified.",
 )
+@click.option(
+    "--without-majority",
+    is_flag=True,
+    help="Salvage a standalone store that has lost most replicas of its catalog for good, and no longer starts. The backup may "
+    "lack the latest writes, so the exit code is 1. Restore it to get a working store.",
+)
 @peer_options
 def backup(  # noqa: PLR0913 - one for each option
     *,
@@ -214,6 +220,7 @@ def backup(  # noqa: PLR0913 - one for each option
     trial_restore: Path | None,
     then: str | None,
     verify_percent: int,
+    without_majority: bool,
     config: Path | None,
     is_json: bool,
     **given: str | None,
@@ -228,11 +235,18 @@ def backup(  # noqa: PLR0913 - one for each option
     try:
         if not (dirs or catalog_dirs or any(given.values())):
             dirs = _standalone_directories(config)
+        if without_majority and not (dirs or catalog_dirs):
+            raise click.UsageError(
+                "--without-majority needs the directories of a standalone store. "
+                "For a cluster, run `objstore-node cluster recover`."
+            )
         with reach_store([*dirs, *catalog_dirs]) as (data, catalog):
             dirs = (*data, *catalog)
             filesystems = _filesystems(dirs)  # now, because a drive may hang after the copy
             save = (
-                partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
+                partial(_save_directories, dirs, needs_majority=not without_majority)
+                if dirs
+                else partial(_save_cluster, given, config)
             )
             made, record = save(to, 0 if trial_restore else keep or 0, verify_percent, line)
         if trial_restore:
@@ -332,14 +346,27 @@ def _after_trial(made: Backup, scratch: Path, keep: int) -> Backup:
 
 
 def _save_directories(
-    dirs: Sequence[Path], to: Path, keep: int, verify_percent: int, line: _Line
+    dirs: Sequence[Path],
+    to: Path,
+    keep: int,
+    verify_percent: int,
+    line: _Line,
+    *,
+    needs_majority: bool,
 ) -> tuple[Backup, Callable[[], None]]:
     """Return the backup, and a function that records it in the store."""
     from objstore.clock import SystemClock  # noqa: PLC0415 - see the module docstring
     from objstore.drives.last_backup import write_last_backup  # noqa: PLC0415 - likewise
     from objstore.integrity.backup.create import create_backup  # noqa: PLC0415 - see the module docstring
 
-    made = create_backup(dirs, to, keep=keep, verify_percent=verify_percent, progress=line.show)
+    made = create_backup(
+        dirs,
+        to,
+        keep=keep,
+        verify_percent=verify_percent,
+        needs_majority=needs_majority,
+        progress=line.show,
+    )
     return made, lambda: write_last_backup(dirs, SystemClock().now())
 
 

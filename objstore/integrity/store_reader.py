@@ -85,6 +85,17 @@ class StoreLayout:
     released: Collection[DriveId] = ()
     """The slots of the retired drives that are empty. The store does not need them."""
 
+    def replica_counts(self, drives: Collection[DriveId]) -> set[int]:
+        """Return how many replicas the partitions have on these drives, by the ring. Empty for an unreplicated catalog."""
+        if (ring := self.metadata) is None:
+            return set()
+        partitions = map(PartitionId, range(ring.partitions_count))
+        return {sum(home in drives for home in ring.homes(one)) for one in partitions}
+
+    def lacks_majority(self, drives: Collection[DriveId]) -> bool:
+        ring = self.metadata
+        return ring is not None and 2 * min(self.replica_counts(drives)) <= ring.width
+
     def other_directories(
         self, slots: Collection[DriveId], role: DriveRole = DATA_ROLE
     ) -> list[str]:

@@ -103,3 +103,73 @@ def test_a_backup_that_lacks_a_minority_of_the_replicas_is_restored_whole(folder
         store.revive(0)
         assert len(store.admin(0, "cluster")["drives"]) == 3
         store.verify()
+
+
+@pytest.mark.parametrize(("drives", "ssds", "new_ssds"), [(4, 2, 0), (4, 2, 2), (1, 2, 1)])
+def test_the_replica_on_the_hard_disks_is_salvaged_after_most_are_lost(
+    folder, drives, ssds, new_ssds
+):
+    """The store adopts the drives, so the hard disks also have the outdated rows of former replicas."""
+    with SsdStore(folder, drives=drives) as store:
+        store.begin()
+        store.restart_with(0, *(store.ssd(0, number) for number in range(ssds)))
+        store.wait_until_led_by(*store.ssds[0])
+        store.wait_until_healthy()
+        store.write("after")
+        store.stop(0)
+        for ssd in store.ssds[0]:
+            shutil.rmtree(ssd)
+        assert "backup --without-majority" in store.refusal()
+        words = *store.directories(0), "--to", folder / "backups", "--without-majority", "--json"
+        done = run(store, "backup", *words)
+        assert done.returncode == 1
+        assert "may lack the latest writes" in done.stderr
+        done = restore(store, json.loads(done.stdout)["folder"], drives=drives, ssds=new_ssds)
+        assert (done.returncode, "may lack writes" in done.stderr) == (1, True), done.stderr
+        store.revive(0)
+        assert store.command("job", "resume", "all").returncode == 0
+        store.wait_until_healthy()
+        store.write("restored")
+        store.verify()
+
+
+def test_former_replicas_are_not_salvaged(folder):
+    with SsdStore(folder, drives=3) as store:
+        store.begin()
+        store.restart_with(0, *(store.ssd(0, number) for number in range(3)))
+        store.wait_until_led_by(*store.ssds[0])
+        store.wait_until_healthy()
+        store.stop(0)
+        for ssd in store.ssds[0]:
+            shutil.rmtree(ssd)
+        done = run(
+            store, "backup", *store.directories(0), "--to", folder / "to", "--without-majority"
+        )
+        assert (done.returncode, "no current replica" in done.stderr) == (2, True), done.stderr
+
+
+def test_a_store_that_lost_half_of_its_data_drives_is_salvaged(folder):
+    with SsdStore(folder, drives=4) as store:
+        store.begin()
+        store.stop(0)
+        done = run(
+            store,
+            "backup",
+            *store.directories(0)[:2],
+            "--to",
+            folder / "to",
+            "--without-majority",
+            "--json",
+        )
+        assert done.returncode == 1
+        saved = json.loads(done.stdout)
+        assert restore(store, saved["folder"], drives=4, ssds=0).returncode == 1
+        store.revive(0)
+        store.bodies = {
+            key: body
+            for key, body in store.bodies.items()
+            if not any(key in name for name in saved["unreadable"])
+        }
+        assert len(store.bodies) >= 3
+        store.write("restored")
+        store.verify()

@@ -25,7 +25,7 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.sqlite.ballast import SUFFIX
 from objstore.survey import await_server, hangs
 
-__all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
+__all__ = ["HISTORY_COUNT", "MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
 HISTORY_COUNT: Final = 10_000
 PENDING_MAX: Final = 1_000

@@ -22,7 +22,7 @@ from objstore.drives.read_only import read_files, require_unchanged
 from objstore.drives.root_key_copies import saved_rotation
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.backup.catalog_chunks import pack_pages
-from objstore.integrity.backup.database_copy import copy_databases
+from objstore.integrity.backup.database_copy import IF_LOST, copy_databases
 from objstore.integrity.backup.drive_threads import DriveThreads
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.folder import (
@@ -73,6 +73,7 @@ class _Sources(NamedTuple):
     """Why a named directory cannot be saved, by absolute path."""
     layout: StoreLayout
     """As it was when the backup began."""
+    needs_majority: bool
 
 
 def create_backup(
@@ -81,27 +82,26 @@ def create_backup(
     *,
     keep: int = 0,
     verify_percent: int = 100,
+    needs_majority: bool = True,
     progress: Progress = lambda *_: None,
 ) -> Backup:
     """Back up a store into a new folder below `to`, and keep the newest `keep` backups there (0 keeps all).
 
-    `verify_percent` applies to the shards that the previous backup has. Blocks. Raises `StartupError`.
+    `verify_percent` applies to the shards that the previous backup has. Without `needs_majority`, one replica of each catalog
+    partition is enough. Blocks. Raises `StartupError`.
     """
     directories = list(dict.fromkeys(directories))
-    work = partial(_create, directories, to, keep, verify_percent, progress)
-    return read_files(directories, work)
 
+    def create() -> Backup:
+        layout = _standalone_layout(directories, to)
+        _refuse_within(to, responding(directories))
+        with backup_errors(to), ExitStack() as stack:
+            sources = _sources(layout, directories, needs_majority=needs_majority)
+            for directory in sources.drives.values():
+                stack.enter_context(suspend_purge(directory / TRASH_NAME))
+            return write_backup(to, keep, partial(_take, sources, verify_percent, progress))
 
-def _create(
-    directories: Sequence[Path], to: Path, keep: int, verify_percent: int, progress: Progress
-) -> Backup:
-    layout = _standalone_layout(directories, to)
-    _refuse_within(to, responding(directories))
-    with backup_errors(to), ExitStack() as stack:
-        sources = _sources(layout, directories)
-        for directory in sources.drives.values():
-            stack.enter_context(suspend_purge(directory / TRASH_NAME))
-        return write_backup(to, keep, partial(_take, sources, verify_percent, progress))
+    return read_files(directories, create)
 
 
 def _standalone_layout(directories: Sequence[Path], to: Path) -> StoreLayout:
@@ -132,7 +132,7 @@ def _refuse_within(to: Path, directories: Sequence[Path]) -> None:
             )
 
 
-def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
+def _sources(layout: StoreLayout, directories: Sequence[Path], *, needs_majority: bool) -> _Sources:
     """Sort the directories into drives of the store and unusable ones, such as a failed or unmounted disk."""
     drives, unusable, store = {}, {}, ""
     for number, directory in enumerate(directories, 1):
@@ -166,7 +166,7 @@ def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
             *(f"{path}: {cause}" for path, cause in unusable.items()),
             next_step="list the directories of a store, not those of a backup",
         )
-    return _Sources(store, drives, unusable, layout)
+    return _Sources(store, drives, unusable, layout, needs_majority)
 
 
 def _take(
@@ -225,8 +225,15 @@ def _take(
 def _copy_databases(sources: _Sources, targets: Mapping[SavedDrive, Path]) -> list[str]:
     ring = sources.layout.metadata
     pairs = {drive.drive_id: (path, targets[drive]) for drive, path in sources.drives.items()}
+    count = 0 if ring is None else ring.partitions_count
+    if not sources.needs_majority and 0 in sources.layout.replica_counts(pairs):
+        # The files may still have the rows of former replicas, which are arbitrarily old.
+        raise StartupError(
+            "these directories have no current replica of some catalog partitions",
+            next_step="list every directory that is left; if that does not help, restore an earlier backup",
+        )
     try:
-        return copy_databases(pairs, 0 if ring is None else ring.partitions_count)
+        return copy_databases(pairs, count, needs_majority=sources.needs_majority)
     except StartupError as error:
         slots = {drive.slot for drive in sources.drives}
         if not (absent := sources.layout.other_directories(slots, CATALOG_ROLE)):
@@ -234,7 +241,7 @@ def _copy_databases(sources: _Sources, targets: Mapping[SavedDrive, Path]) -> li
         raise StartupError(
             *error.causes,
             *(f"{path}: {sources.unusable.get(path, _NOT_FOUND)}" for path in absent),
-            next_step="mount the store's catalog drives, and pass each with `backup --catalog-dir DIR`",
+            next_step=f"mount the store's catalog drives, and pass each with `backup --catalog-dir DIR`. {IF_LOST}",
         ) from error
 
 
@@ -253,6 +260,10 @@ def _database_faults(
         if layout.metadata is not None and not os.access(path / CATALOG_FILE_NAME, os.F_OK)
     ]
     warnings = list(_left_out(layout, sources))
+    if not sources.needs_majority and layout.lacks_majority(paths):
+        warnings.append(
+            "the backup has a minority of the catalog's replicas, and may lack the latest writes and deletions"
+        )
     if databases.has_loss:
         warnings, damaged = warnings + damaged, []
     if databases.has_unknown_loss:

@@ -36,7 +36,7 @@ from objstore.model.startup import StartupError
 from objstore.service.registry import BUCKETS
 from objstore.sqlite.file import PAGE_BYTES, open_private, open_reader
 
-__all__ = ["Replica", "copy_databases", "is_one_moment"]
+__all__ = ["IF_LOST", "Replica", "copy_databases", "is_one_moment"]
 
 _TRIES: Final = 2_000
 _AGAIN_S: Final = 0.005
@@ -59,7 +59,11 @@ _NO_MAJORITY: Final = (
     "no majority of the catalog's replicas is up to date: "
     "too many directories are missing, or one is being rebuilt"
 )
-_LIST_ALL: Final = "mount and list all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`"
+IF_LOST: Final = "If the missing drives are lost for good, add --without-majority"
+_LIST_ALL: Final = (
+    "mount and list all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`. "
+    f"{IF_LOST}"
+)
 _REVISION: Final = "SELECT coalesce(max(revision), 0) FROM changes"
 _BUCKET_CHANGE: Final = "SELECT 1 FROM changes WHERE revision>? AND key GLOB ? LIMIT 1"
 
@@ -77,13 +81,16 @@ class Replica(NamedTuple):
 
 
 def copy_databases(
-    drives: Mapping[DriveId, tuple[Path, Path]], partitions_count: int = 0
+    drives: Mapping[DriveId, tuple[Path, Path]],
+    partitions_count: int = 0,
+    *,
+    needs_majority: bool = True,
 ) -> list[str]:
     """Copy each drive's catalog and control store from the first directory of its pair to the second. Blocks.
 
     `partitions_count` is that of a replicated catalog. A file that cannot be opened is skipped if other drives have replicas.
     Returns a warning for each such file. Raises `apsw.Error`, `OSError` or `StartupError` if a copy fails, the files lack a
-    partition, or the read transactions never become consistent.
+    partition, or the read transactions never become consistent. Without `needs_majority`, any replica of a partition is enough.
     """
     skipped: list[str] = []
     with ExitStack() as stack:
@@ -119,7 +126,7 @@ def copy_databases(
             partial(open_reader, cache_kib=_CACHE_KIB),
             lambda control: control.execute(_REVISION).get,
         )
-        _hold_together(catalogs, list(controls.values()))
+        _hold_together(catalogs, list(controls.values()), needs_majority=needs_majority)
         with ThreadPool(len(drives)) as threads:
             for name, sources in ((CONTROL_FILE_NAME, controls), (CATALOG_FILE_NAME, catalogs)):
                 paths = [drives[drive][1] / name for drive in sources]
@@ -128,7 +135,10 @@ def copy_databases(
 
 
 def _hold_together(
-    catalogs: Mapping[DriveId, apsw.Connection], controls: Sequence[apsw.Connection]
+    catalogs: Mapping[DriveId, apsw.Connection],
+    controls: Sequence[apsw.Connection],
+    *,
+    needs_majority: bool,
 ) -> None:
     """Open a read transaction on each database, such that their views are mutually consistent."""
     for _ in range(_TRIES):
@@ -140,7 +150,8 @@ def _hold_together(
         for control, revision in zip(controls, revisions, strict=True):
             control.execute("BEGIN")
             bucket_changes += control.execute(_BUCKET_CHANGE, (revision, f"{BUCKETS}*")).fetchall()
-        if not bucket_changes and is_one_moment({d: _replicas(c) for d, c in catalogs.items()}):
+        found = {drive: _replicas(catalog) for drive, catalog in catalogs.items()}
+        if not bucket_changes and (not needs_majority or is_one_moment(found)):
             return
         for source in (*catalogs.values(), *controls):
             source.execute("COMMIT")

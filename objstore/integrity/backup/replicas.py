@@ -8,14 +8,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from objstore.cluster.control.reader import ControlReader
-from objstore.cluster.control.replica import MEMBERS_KEY
+from objstore.cluster.control.replica import HISTORY_COUNT, MEMBERS_KEY
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.control.store import Change
+from objstore.cluster.control.writer import ControlWriter
 from objstore.config.root_keys import ROOT_KEYS_FILE, stored_root_keys
 from objstore.config.settings import AccessSettings
 from objstore.consensus import Membership, encode_membership
@@ -66,7 +69,29 @@ def repair_control(drives: Mapping[DriveId, Path], databases: DatabaseCheck) -> 
     for drive in members & drives.keys() - intact.keys():
         databases.damaged.setdefault((drive, CONTROL_FILE_NAME), "it is missing")
         replace_file(drives[drive] / CONTROL_FILE_NAME, layout.control_file.read_bytes())
+    if 0 < len(members) >= 2 * len(members & drives.keys()):
+        _make_control_voters(layout.control_file, intact)
     return 0 < len(members) >= 2 * len(members & intact.keys())
+
+
+def _make_control_voters(newest: Path, drives: Mapping[DriveId, Path]) -> None:
+    """Give these drives the newest state of the control store, and make them its only voters."""
+    with _control_writer(newest) as writer:
+        voters = Change(MEMBERS_KEY, msgspec.json.encode(sorted(drives)), writer.revision() + 1)
+        writer.transact(partial(writer.append, [voters]))
+        items, history = writer.items(), writer.history()
+    for directory in drives.values():
+        with _control_writer(directory / CONTROL_FILE_NAME) as writer:
+            writer.transact(partial(writer.replace, items, history))
+
+
+@contextmanager
+def _control_writer(path: Path) -> Iterator[ControlWriter]:
+    writer = ControlWriter(path, history_count=HISTORY_COUNT)
+    try:
+        yield writer
+    finally:
+        writer.close(checkpoint=True)
 
 
 def repair_catalog(
@@ -87,7 +112,7 @@ def repair_catalog(
         *map(databases.applied.__getitem__, usable)
     ):
         usable = set(databases.applied)
-    if not usable or usable == drives.keys():
+    if not usable or (usable == drives.keys() and not layout.lacks_majority(usable)):
         return False
     is_minority = False
     for drive, directory in drives.items():
