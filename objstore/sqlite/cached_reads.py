@@ -16,7 +16,7 @@ import apsw
 
 from objstore import machine
 from objstore.machine import read_into
-from objstore.sqlite.overlay import is_overlaid
+from objstore.sqlite.overlay import is_view
 
 __all__ = ["CachedVfs", "WouldBlock", "cached_vfs"]
 
@@ -104,7 +104,7 @@ def cached_vfs(path: Path) -> CachedVfs | None:
     from SQLite, because closing one of its own would drop this process's locks. SQLite closes no descriptor of a file while any
     connection has a lock on it, and in WAL mode each has one from its first read on.
     """
-    descriptors = machine.descriptors_of(path) if _AT_ONCE and not is_overlaid(path.parent) else []
+    descriptors = machine.descriptors_of(path) if _AT_ONCE and not is_view(path) else []
     for descriptor in descriptors[:1]:
         with suppress(OSError):
             with suppress(BlockingIOError):

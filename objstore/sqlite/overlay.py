@@ -18,7 +18,7 @@ import apsw
 
 from objstore.free_space import NO_ROOM, space_of
 
-__all__ = ["is_overlaid", "overlaid", "overlay", "vfs_of"]
+__all__ = ["is_overlaid", "is_view", "overlaid", "overlay", "vfs_of"]
 
 _PAGE_BYTES: Final = 4096
 _FREE_BYTES_MIN: Final = 16 * 1024 * 1024
@@ -68,6 +68,11 @@ def is_overlaid(directory: Path) -> bool:
 def overlaid(path: Path) -> Path:
     """Return the path at which this process opens a database."""
     return _FOLDERS[path.absolute().parent] / path.name if is_overlaid(path.parent) else path
+
+
+def is_view(path: Path) -> bool:
+    """Return whether a path opens a view, whose file lacks most pages and must be read only through SQLite."""
+    return str(overlaid(path)) in _VIEWS
 
 
 def vfs_of(path: Path) -> str | None:

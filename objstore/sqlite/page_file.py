@@ -12,6 +12,7 @@ import apsw
 
 from objstore import machine
 from objstore.model.limits import KIB, MIB
+from objstore.sqlite.overlay import is_view
 from objstore.sqlite.page_watch import PageWatch
 
 __all__ = ["SEEK_BYTES", "STEP_BYTES", "PageFile"]
@@ -43,9 +44,11 @@ class PageFile:
         """The bytes that were read or passed over, and `SEEK_BYTES` for each longer jump."""
 
     def attach(self, connection: apsw.Connection) -> bool:
-        """Return whether pages can be read. They cannot if the file was replaced, or if the system lists no descriptors."""
+        """Return whether pages can be read. They cannot from a replaced file or a view, or without a list of descriptors."""
         path = Path(connection.filename)
         self.page_bytes = connection.pragma("page_size")
+        if is_view(path):
+            return False
         with suppress(OSError):
             self._identity = self._identity or path.stat()
             if not self._is_own(self._descriptor):
