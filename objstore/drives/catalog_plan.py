@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from objstore.drives.startup_facts import DirectoryProbe, RecordedLayout
@@ -37,24 +37,28 @@ def reject_wrong_roles(probes: Sequence[DirectoryProbe], known: RecordedLayout |
             )
 
 
-def reject_lost_data_drives(probes: Sequence[DirectoryProbe], known: RecordedLayout) -> None:
+def reject_lost_data_drives(
+    probes: Sequence[DirectoryProbe], known: RecordedLayout, outdated: Collection[str]
+) -> None:
     """Refuse new paths in place of half of the data drives or more, which are far more likely mistyped than lost.
 
-    Without catalog drives, the majorities of the catalog rule that out.
+    A path in `outdated` holds an old copy of a drive, such as a restored backup, and counts like an empty one. Without catalog
+    drives, the majorities of the catalog rule that out.
     """
     if known.is_partial or not any(map(is_catalog_drive, known.members)):
         return
     needed = {d for d in known.members if not is_catalog_drive(d) and d not in known.marked}
-    missing = needed - {s.drive for s in probes}
     new = [
         s.path
         for s in probes
-        if s.role == DATA_ROLE and s.drive not in known.members
+        if s.role == DATA_ROLE and (s.drive not in known.members or s.path in outdated)
         if s.path not in known.members.values()
     ]
+    missing = needed - {s.drive for s in probes if s.path not in new}
     if new and missing and 2 * len(missing) >= len(needed):
         raise StartupError(
             f"too few of the store's data drives are available to let {', '.join(new)} replace the others",
             *sorted(f"{known.members[drive]}: not listed, or not mounted" for drive in missing),
+            *(f"{path}: an outdated copy" for path in new if path in outdated),
             next_step="mount and list the missing directories. If their drives are lost, mount empty filesystems at their paths",
         )

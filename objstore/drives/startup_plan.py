@@ -163,7 +163,8 @@ def _plan(
     )
     if known.is_replicated:
         _require_majorities(probes, known, places)
-        reject_lost_data_drives(probes, known)
+        outdated = [planned.path for planned in places if planned.action is Action.REINITIALIZE]
+        reject_lost_data_drives(probes, known, outdated)
         return plan
     return _plan_unreplicated(probes, known, plan)
 

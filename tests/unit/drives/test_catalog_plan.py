@@ -64,6 +64,16 @@ def test_slips_are_refused(probes, count, text):
     assert text in refusal(probes, layout(count))
 
 
+def test_outdated_copies_replace_half_of_the_data_drives_only_at_their_paths():
+    def probes(folder):
+        paths = {number: f"{folder}/{number}" for number in (2, 3)}
+        copies = [replicated(n, path=path, real=path, run=RUN - 1) for n, path in paths.items()]
+        return [*DISKS[:2], *copies, *map(ssd, range(3))]
+
+    assert "/restored/2: an outdated copy" in refusal(probes("/restored"), layout(3))
+    assert actions(decide(probes("/mnt"), layout(3)))["/mnt/2"][0] is Action.REINITIALIZE
+
+
 def test_a_marked_data_drive_does_not_count_as_mistyped():
     probes = [*DISKS[:2], blank("/new"), *map(ssd, range(3))]
     plan = decide(probes, layout(3, marked=frozenset({"d3"})))
