@@ -43,8 +43,13 @@ class Availability(NamedTuple):
     catalog_drives: int = 0
     """They are not among `directories`, because they hold no shards."""
     catalog_offline: int = 0
+    full: int = 0
+    """The drives of either role that are out of space or inodes."""
 
-    def offline_text(self) -> str:
+    def cause(self) -> str:
+        if not (self.offline or self.catalog_offline):
+            full = f", and {counted(self.full, 'drive')} ran out of space" if self.full else ""
+            return f"no drive is offline, but some catalog partitions have no leader{full}"
         text = offline_count(self.offline, self.directories)
         if not self.catalog_offline:
             return text
@@ -59,7 +64,7 @@ def unavailable_reason(state: Availability) -> str:
     if not state.readable:
         return "no catalog partition is available"
     if not state.writable:
-        return f"writes are unavailable: {state.offline_text()}"
+        return f"writes are unavailable: {state.cause()}"
     return ""
 
 
@@ -77,7 +82,7 @@ def degraded_state(
         return ""
     return "; ".join(
         [
-            state.offline_text(),
+            state.cause(),
             *_failing(state, scheme, inline_limit_bytes, is_reduced=is_reduced),
         ]
     )

@@ -63,6 +63,8 @@ class Survey(NamedTuple):
     """Why etcd accepts no writes."""
     led_count: int = 0
     """The number of catalog partitions that this cluster node leads."""
+    full: Collection[str] = ()
+    """The IDs of the drives whose catalog replicas are online, but have no space for writes."""
 
 
 class TolerancePlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -133,7 +135,7 @@ class ToleranceHandler:
             online=set(online),
             rebuilding=set(await marked_for_rebuild(self.control)),
             writable=set(online) - full,
-            full={self.drives[slot].drive_id for slot in full},
+            full={*survey.full, *(self.drives[slot].drive_id for slot in full)},
             queued=self._blocks(survey.queue, known, rings),
             is_reduced=self.is_reduced,
         )

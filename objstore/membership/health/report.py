@@ -31,6 +31,9 @@ _FAILING: Final = {
     "writes": "some writes fail",
 }
 """The problem for each guarantee of the fault tolerance report, if it does not hold now."""
+_OFFLINE_OR_FULL: Final = (
+    "too many drives are full or offline to confirm that all acknowledged writes are present"
+)
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -170,6 +173,8 @@ def _problems(report: HealthReport) -> Iterator[Problem]:
         yield Problem(name="backup", text=report.backup.problem())
     if tolerance := report.fault_tolerance:
         guarantees = tolerance.no_data_loss, tolerance.reads, tolerance.writes
-        for (name, text), limits in zip(_FAILING.items(), guarantees, strict=True):
+        # In a cluster, a node does not report the catalog replicas that it cannot write.
+        texts = _FAILING | ({"data": _OFFLINE_OR_FULL} if report.problem("space") else {})
+        for (name, text), limits in zip(texts.items(), guarantees, strict=True):
             if (limit := limits.drives).count < 0:
                 yield Problem(name=name, text=f"{text} ({', '.join(limit.limited_by)})")

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 from objstore.cluster.control.keys import HEALTH_PROBE_KEY
@@ -16,6 +15,7 @@ from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.consensus import ReplicaId
+from objstore.consensus.quorum import majority_size
 from objstore.membership.health.fault_tolerance import Survey
 from objstore.membership.health.loss_limits import Voters
 from objstore.metadata.catalog import Catalog
@@ -81,12 +81,41 @@ async def survey_drives(
     control: ControlStore, catalog: Catalog, host: ReplicaHost, control_copies: Sequence[str]
 ) -> Survey:
     """Survey a standalone server with a replicated catalog. `control_copies` are the drives that vote in its control store."""
-    usable = {store.replica: Place(store.replica) for store in host.stores if store.is_usable}
-    collect = partial(led_holders, host, METADATA_PARTITIONS)
-    voters = await _partitions(control, await _completed(await collect(), collect), usable)
-    copies = tuple(Place(drive) for drive in control_copies if drive in usable)
-    voters.append(voting_group("control store", len(control_copies), copies))
-    return Survey(voters, await _short_queue(catalog))
+    usable = {store.replica for store in host.stores if store.is_usable}
+    full = {store.replica for store in host.stores if store.is_full and store.failure is None}
+    online = {replica: Place(replica) for replica in usable | full}
+
+    async def collect() -> _Led:
+        led = await led_holders(host, METADATA_PARTITIONS)
+        if not full:
+            return led
+        # A leader on a full drive serves reads, but no partition's progress is reported then.
+        served = filter(host.is_serving, map(PartitionId, range(METADATA_PARTITIONS)))
+        known = {p: led.get(p) or Holders(tuple(host.voters_of(p)), ()) for p in served}
+        return {p: _serving(holders, usable, full) for p, holders in known.items()}
+
+    voters = await _partitions(control, await _completed(await collect(), collect), online)
+    members = tuple(map(ReplicaId, control_copies))
+    copies = partition_voters(_serving(Holders(members, members), usable, full), online)
+    voters.append(copies._replace(component="control store"))
+    return Survey(voters, await _short_queue(catalog), full=full)
+
+
+def _serving(
+    holders: Holders, usable: Collection[ReplicaId], full: Collection[ReplicaId]
+) -> Holders:
+    """Choose the current voters of a group that serves reads.
+
+    Voters on `full` drives, or of unknown progress, only complete the majority: they show that reads work now, but not that
+    they survive another loss.
+    """
+    current = [voter for voter in holders.complete if voter in usable]
+    others = [
+        v for kind in (usable, full) for v in holders.voters if v in kind and v not in current
+    ]
+    needed = majority_size(len(holders.voters))
+    current += others[: max(0, needed - len(current))]
+    return Holders(holders.voters, tuple(current) if len(current) >= needed else ())
 
 
 @dataclass(frozen=True)

@@ -114,6 +114,7 @@ class MultidriveBackend(Backend):
             self.rings.schemes.falls_back,
             len(counted) - len(drives),
             offline[CATALOG_ROLE],
+            sum(one.is_full for one in counted),
         )
 
 

@@ -71,3 +71,10 @@ def test_readiness_message_warns_that_reduced_redundancy_objects_may_be_unreadab
         "2 of 6 directories offline; objects larger than 524288 bytes cannot be written; "
         "some objects larger than 9 bytes cannot be read"
     )
+
+
+def test_a_full_drive_is_not_reported_as_zero_offline_directories():
+    reach = Availability(1, 0, 100, 95, 95, catalog_drives=1, full=1)
+    assert degraded_state(reach, Scheme(1, 0), inline_limit_bytes=9).startswith(
+        "no drive is offline, but some catalog partitions have no leader, and 1 drive ran out of space; 5%"
+    )

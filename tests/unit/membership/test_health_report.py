@@ -101,3 +101,9 @@ def test_the_severity_decides_and_follows_from_the_name_for_an_older_node(
     assert (report.health, report.is_ready()) == (health, is_ready)
     released = msgspec.msgpack.encode({"name": released_name, "text": ""})
     assert msgspec.msgpack.decode(released, type=Problem).severity == severity
+
+
+def test_full_drives_are_named_as_a_cause_of_unconfirmed_writes():
+    full = Problem(name="space", text="1 of 1 catalog drive out of space or inodes")
+    report = conclude(HealthReport(fault_tolerance=tolerance("no_data_loss"), problems=[full]))
+    assert "full or offline" in report.problem("data").text
