@@ -28,6 +28,10 @@ __all__ = ["DriveInventory", "KnownDrive"]
 
 _CATALOG_AFTER_S: Final = 60.0
 _LIST_IT: Final = "To use it, restart with `serve --catalog-dir DIR`."
+_ONLY_CATALOG: Final = (
+    "It has the only copy of the catalog, so requests fail until it is back, and an empty drive cannot replace it. "
+    "Mount it again, or if it is lost, restore the store from a backup."
+)
 _MAY_HOLD_ETCD: Final = (
     "It is retired and has no objects left, but it may hold the etcd member of its node. "
     "Before you pull it, restart the node without it, and run `objstore-node cluster wait --balanced`."
@@ -185,6 +189,8 @@ class DriveInventory(Job):
         """Return whether the contents of a drive are moving to other drives, or will without an operator."""
         if drive.is_empty or (drive.absence is not None and drive.absence.obstacle):
             return False
+        if self._is_irreplaceable(drive):
+            return False
         if drive.mark in {OUT, RETIRED}:
             return True
         is_due = bool(self.out_after_s) or drive.mark != CATALOG
@@ -193,6 +199,8 @@ class DriveInventory(Job):
     def next_step(self, drive: KnownDrive) -> str:
         """Say what happens next to a slow, offline or retired drive, and when."""
         remedy = f"Replace it, or run `objstore-node drive retire {drive.drive_id}`."
+        if self._is_irreplaceable(drive):
+            return _ONLY_CATALOG
         if drive.mark == RETIRED:
             return self._retirement_step(drive)
         if not drive.cause or not drive.is_node_up:
@@ -204,6 +212,14 @@ class DriveInventory(Job):
         if drive.role == CATALOG_ROLE:
             return _catalog_step(drive, remedy)
         return self._healing_step(drive, remedy)
+
+    def _is_irreplaceable(self, drive: KnownDrive) -> bool:
+        """Return whether a drive is offline with the only replica of some catalog partition."""
+        return (
+            drive.is_local
+            and drive.has_failed
+            and self._directories.has_only_replica(drive.drive_id)
+        )
 
     def _healing_step(self, drive: KnownDrive, remedy: str) -> str:
         absence = drive.absence or Absence()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from objstore.cluster.absences import Absence
@@ -61,4 +63,11 @@ def test_an_offline_catalog_drive_is_said_to_heal_only_if_it_can(cause, mark, ab
         mark=mark,
         absence=absence,
     )
-    assert step in DriveInventory(None, None, 0.0).next_step(drive)
+    assert step in inventory_of(has_only_replica=False).next_step(drive)
+    alone = inventory_of(has_only_replica=True)
+    assert "Mount it again, or if it is lost, restore" in alone.next_step(drive)
+    assert not alone.is_healing(drive)
+
+
+def inventory_of(*, has_only_replica):
+    return DriveInventory(None, SimpleNamespace(has_only_replica=lambda _: has_only_replica), 0.0)
