@@ -13,7 +13,8 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.absences import ABSENT_DRIVES
 from objstore.cluster.drive_marks import OUT, RETIRED, write_mark
 from objstore.cluster.feature_level import FeatureGate
-from objstore.cluster.rings import PlacementError
+from objstore.cluster.rings import METADATA_RINGS, PlacementError, newest_ring
+from objstore.cluster.small_catalog import is_small, small_catalog_drives
 from objstore.drives.inventory import KnownDrive
 from objstore.drives.mark_out import DriveMarkOutJob
 from objstore.model.drive_roles import DATA_ROLE, DriveRole
@@ -22,7 +23,7 @@ from objstore.model.features import DRIVE_TOLERANCE
 from objstore.placement import Ring
 from objstore.replication.scheme import describe_ring, schemes_of
 
-__all__ = ["RetirePlan", "RetireRequest", "retire_operation"]
+__all__ = ["RetirePlan", "RetireRequest", "retire_operation", "with_catalog_effect"]
 
 
 class RetireRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -46,6 +47,10 @@ class RetirePlan(msgspec.Struct, frozen=True, kw_only=True):
     rewrites_data: bool = False
     """The scheme changes, so the rebalancer rewrites existing objects."""
     role: DriveRole = DATA_ROLE
+    previous_catalog_replicas: int = 0
+    """Set only with `sole_catalog_directory`."""
+    sole_catalog_directory: str = ""
+    """If the catalog falls from several replicas to one, the directory that keeps it."""
 
 
 def retire_operation(job: DriveMarkOutJob | None, domain: str) -> Operation:
@@ -68,6 +73,9 @@ def retire_operation(job: DriveMarkOutJob | None, domain: str) -> Operation:
                 previous_scheme=describe_ring(before, domain),
                 rewrites_data=schemes_of(before).large != schemes_of(after).large,
             )
+            catalog = await newest_ring(job.inventory.control, METADATA_RINGS)
+            if domain != "nodes" and catalog is not None:
+                plan = with_catalog_effect(plan, catalog, job.inventory.all())
         elif drive.mark == RETIRED:
             mark = OUT if drive.cause else ""  # No data moves back to a drive that is offline.
         else:
@@ -87,6 +95,24 @@ def retire_operation(job: DriveMarkOutJob | None, domain: str) -> Operation:
         summary="Move all data off a drive without a replacement, or use a retired drive again.",
         serve=serve,
         action="objstore:ChangeCluster",
+    )
+
+
+def with_catalog_effect(
+    plan: RetirePlan, catalog: Ring, drives: Sequence[KnownDrive]
+) -> RetirePlan:
+    """Add to the plan of a standalone server whether its catalog falls to one replica. Pure."""
+    names = {one.drive_id: one.name for one in drives if not one.twin}
+    marks = {
+        one.drive_id: RETIRED
+        for one in drives
+        if one.mark == RETIRED or one.drive_id == plan.drive_id
+    }
+    left = small_catalog_drives(names, marks, {member.drive for member in catalog.members})
+    if catalog.width == 1 or len(left) != 1 or not is_small(names, marks):
+        return plan
+    return msgspec.structs.replace(
+        plan, previous_catalog_replicas=catalog.width, sole_catalog_directory=names[left[0]]
     )
 
 
