@@ -133,6 +133,12 @@ class CapacityReader:
             usable_free(store.rings.current, drives, counts, trash, is_reduced=store.is_reduced)
             for trash in ({}, space.purgeable)
         )
+        breakdown = self._breakdown(contents, space, available)
+        if store.inventory.is_catalog_full():
+            usable = tuple(UsableSpace(one.object_bytes_max, 0) for one in usable)
+            breakdown = msgspec.structs.replace(
+                breakdown, available_bytes=0, available_small_bytes=0, is_catalog_full=True
+            )
         return Capacity(
             size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
             free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),
@@ -143,7 +149,7 @@ class CapacityReader:
             physical_bytes=space.physical_bytes,
             is_physical_partial=space.is_physical_partial,
             usable_free=usable,
-            breakdown=self._breakdown(contents, space, available),
+            breakdown=breakdown,
             catalog_size_bytes=sum_filesystems({d.slot: d.size_bytes for d in catalog}, counts),
             catalog_free_bytes=sum_filesystems({d.slot: d.free_bytes for d in catalog}, counts),
         )

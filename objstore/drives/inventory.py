@@ -14,17 +14,20 @@ from objstore.cluster.drive_marks import CATALOG, OUT, RETIRED, Marks, read_mark
 from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in, slot_of
 from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.nodes import REMOVED, list_nodes
+from objstore.cluster.rings import METADATA_RINGS, newest_ring
+from objstore.consensus.quorum import majority_size
 from objstore.drives.directories import UNLISTED, DataDirectories
 from objstore.drives.published import PublishedDirectory, published_directories
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.model.drive_roles import CATALOG_ROLE, DriveRole, role_of
+from objstore.model.drive_roles import CATALOG_ROLE, DriveRole, is_catalog_drive, role_of
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
 from objstore.observability.metrics import Gauge
+from objstore.placement import Ring
 from objstore.storage.drive import DriveUsage
 from objstore.storage.verdict import DriveReport
 
-__all__ = ["DriveInventory", "KnownDrive"]
+__all__ = ["DriveInventory", "KnownDrive", "lacks_catalog_space"]
 
 _CATALOG_AFTER_S: Final = 60.0
 _LIST_IT: Final = "To use it, restart with `serve --catalog-dir DIR`."
@@ -116,6 +119,8 @@ class DriveInventory(Job):
         self.usages: dict[DriveId, DriveUsage] = {}
         """The last response of each drive, by slot. The job `DriveGauges` keeps it current."""
         self.marks: Marks = {}
+        self.catalog_ring: Ring | None = None
+        """The newest metadata ring, if the store has catalog drives."""
         self._directories = directories
         self._remote = remote
         self._has_managed_etcd = has_managed_etcd
@@ -139,6 +144,8 @@ class DriveInventory(Job):
             self.marks = await read_marks(control)
             self._absences = await read_absences(control, ABSENT_DRIVES)
             self._twins = await read_twins(control)
+            if any(map(is_catalog_drive, self._records)):
+                self.catalog_ring = await newest_ring(control, METADATA_RINGS)
             self._generation = generation
         return JobState.IDLE
 
@@ -175,6 +182,15 @@ class DriveInventory(Job):
     def counted(self, *, is_local: bool = False) -> list[KnownDrive]:
         """Return the drives that are not released, optionally only those of this node."""
         return [one for one in self.all() if not one.is_released and one.is_local >= is_local]
+
+    def is_catalog_full(self) -> bool:
+        """Return whether full catalog drives make uploads fail, for some keys or for all."""
+        drives = self.counted()
+        full = [one.drive_id for one in drives if one.is_full and one.role == CATALOG_ROLE]
+        # The ring no longer has a retired drive, which may still hold the only replicas.
+        if any(map(self._directories.has_only_replica, full)):
+            return True
+        return self.catalog_ring is not None and lacks_catalog_space(self.catalog_ring, drives)
 
     def notices(self) -> Iterator[str]:
         """Yield the banner's lines about the drives of this node."""
@@ -277,6 +293,16 @@ class DriveInventory(Job):
             "Drives of all nodes that are out of space or inodes.",
             lambda: sum(one.is_full for one in self.counted()),
         )
+
+
+def lacks_catalog_space(ring: Ring, drives: Sequence[KnownDrive]) -> bool:
+    """Return whether some partition of the metadata ring needs a full catalog drive for its majority. Pure."""
+    full = {one.drive_id for one in drives if one.is_full and one.role == CATALOG_ROLE}
+    if not full:
+        return False
+    working = {one.drive_id for one in drives if not (one.is_full or one.cause)}
+    homes = ({ring.members[index].drive for index in row} for row in ring.rows())
+    return any(row & full and len(row & working) < majority_size(ring.width) for row in homes)
 
 
 def _catalog_step(drive: KnownDrive, remedy: str) -> str:

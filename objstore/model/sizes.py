@@ -58,6 +58,8 @@ class SpaceBreakdown(msgspec.Struct, frozen=True, kw_only=True):
     """The bytes of large objects that fit before the first drive reaches its reserve. This includes the space of the trash."""
     available_small_bytes: int | None = None
     """The same for the smallest objects that are not inline, which can need more redundancy."""
+    is_catalog_full: bool = False
+    """Full catalog drives make uploads fail, so there is no room, whatever the data drives have."""
 
     def lines(self) -> Iterator[str]:
         contents = self.contents
@@ -86,6 +88,9 @@ class SpaceBreakdown(msgspec.Struct, frozen=True, kw_only=True):
                 else prefix * bool(size or prefix == at_least) + format_size(size)
             )
             yield f"  {name:<{width}}  {text}"
+        if self.is_catalog_full:
+            yield "Room for new objects: none until the full catalog drives have space again"
+            return
         if self.available_bytes is None:
             yield "Room for new objects: unknown while a drive is offline or not measured yet"
             return

@@ -39,21 +39,37 @@ def watch_space(backend: Backend, readiness: Readiness) -> DriveGauges:
 
     readiness.add_notice(
         "space",
-        lambda: space_notice(usages(), backend.rings, backend.failure_domain),
+        lambda: space_notice(
+            usages(),
+            backend.rings,
+            backend.failure_domain,
+            is_catalog_full=inventory.is_catalog_full(),
+        ),
         is_remote=lambda: not any(one.is_full for one in inventory.counted(is_local=True)),
     )
     return job
 
 
-def space_notice(usages: Mapping[DriveId, DriveUsage], rings: DataRings, domain: str) -> str:
+def space_notice(
+    usages: Mapping[DriveId, DriveUsage],
+    rings: DataRings,
+    domain: str,
+    *,
+    is_catalog_full: bool = False,
+) -> str:
     """Describe the full drives and what uploads lack, or return "". The text is public, so it names no drive."""
     data = {slot: usage for slot, usage in usages.items() if not is_catalog_drive(slot)}
     catalog = [bool(usage.shortage) for slot, usage in usages.items() if slot not in data]
     notices = [_data_notice(data, rings, domain)]
     if any(catalog):
+        effect = (
+            "and uploads of any size fail for keys with most replicas on full drives"
+            if is_catalog_full
+            else "but the other replicas still take all catalog writes"
+        )
         notices.append(
-            f"{sum(catalog)} of {counted(len(catalog), 'catalog drive')} out of space or inodes, and uploads fail for keys with "
-            "most replicas on full drives: delete objects, or replace or retire the drive"
+            f"{sum(catalog)} of {counted(len(catalog), 'catalog drive')} out of space or inodes, {effect}: "
+            "delete objects, or replace or retire the drive"
         )
     return "; ".join(filter(None, notices))
 

@@ -8,6 +8,7 @@ import os
 import pytest
 
 from objstore.drives import space_meter
+from objstore.drives.inventory import DriveInventory
 from objstore.free_space import Space
 from objstore.jobs.gc import TrashPurger
 from objstore.model.limits import MIB
@@ -113,3 +114,12 @@ def test_a_drive_is_not_full_while_a_write_can_purge_its_trash(story):
         assert (await store.full_count(), (await store.get("health"))["health"]) == (0, "healthy")
         await store.set_free(-MIB)  # The catalog rejects uploads.
         assert await store.full_count() == 4
+
+
+def test_there_is_no_room_while_catalog_drives_reject_uploads(story, monkeypatch):
+    monkeypatch.setattr(DriveInventory, "is_catalog_full", lambda _: True)
+
+    @story
+    async def _(store):
+        await store.set_free(100 * MIB)
+        assert await store.room() == 0

@@ -76,8 +76,13 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
             limits = (of.nodes for of in (report.no_data_loss, report.reads, report.writes))
             if all(limit is not None and limit.count > 1 for limit in limits):
                 return f"Any two {'more ' if safety.is_missing_some else ''}machines can be lost."
-        is_failing = report is not None and report.writes.drives.count < 0
-        if is_failing and msgspec.structs.replace(safety, is_writable=True).is_whole:
+        is_readable = msgspec.structs.replace(safety, is_writable=True).is_whole
+        if report is not None and report.writes.drives.count < 0 and is_readable:
+            if report.writes.drives.limited_by == ("catalog",):
+                return (
+                    "Uploads of any size fail now for keys with most catalog replicas on full drives. "
+                    "Delete objects, or replace or retire those drives."
+                )
             return "Large objects cannot be written now: too few nodes have working drives and free space."
         return line_of(safety)
 

@@ -9,7 +9,8 @@ import pytest
 from objstore.cluster.absences import Absence
 from objstore.cluster.drive_marks import OUT, RETIRED
 from objstore.drives.directories import UNLISTED
-from objstore.drives.inventory import DriveInventory, KnownDrive
+from objstore.drives.inventory import DriveInventory, KnownDrive, lacks_catalog_space
+from objstore.placement import ONE_ZONE, Member, assign
 
 
 @pytest.mark.parametrize(
@@ -71,3 +72,29 @@ def test_an_offline_catalog_drive_is_said_to_heal_only_if_it_can(cause, mark, ab
 
 def inventory_of(*, has_only_replica):
     return DriveInventory(None, SimpleNamespace(has_only_replica=lambda _: has_only_replica), 0.0)
+
+
+@pytest.mark.parametrize(
+    ("states", "is_lacking"),
+    [("+", False), ("f", True), ("f++", False), ("ff+", True), ("fx+", True), ("xx+", False)],
+)
+def test_the_catalog_lacks_space_only_if_a_majority_needs_a_full_drive(states, is_lacking):
+    """`f` is a full drive, `x` a failed one, and `+` one that works."""
+    drives = [
+        KnownDrive(
+            f"cat-{n}",
+            f"cat-{n}",
+            "",
+            "",
+            "failed" * (state == "x"),
+            is_local=True,
+            is_node_up=True,
+            is_full=state == "f",
+            mark="",
+            absence=None,
+        )
+        for n, state in enumerate(states)
+    ]
+    members = [Member(one.slot, one.slot, ONE_ZONE) for one in drives]
+    ring = assign(members, None, partitions_count=4, width=len(states), version=1)
+    assert lacks_catalog_space(ring, drives) == is_lacking

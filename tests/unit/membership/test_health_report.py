@@ -11,6 +11,7 @@ import pytest
 from objstore.cluster.peers.peer import NodeView
 from objstore.jobs.heal_progress import HealingStatus, HealProgress
 from objstore.membership.health.diagnosis import LINKS, Problem, no_response
+from objstore.membership.health.redundancy import Redundancy
 from objstore.membership.health.report import HealthChecks, HealthReport, conclude
 from objstore.model.errors import Unavailable
 from objstore.model.fault_tolerance import FaultTolerance, LossLimit, LossLimits
@@ -107,3 +108,15 @@ def test_full_drives_are_named_as_a_cause_of_unconfirmed_writes():
     full = Problem(name="space", text="1 of 1 catalog drive out of space or inodes")
     report = conclude(HealthReport(fault_tolerance=tolerance("no_data_loss"), problems=[full]))
     assert "full or offline" in report.problem("data").text
+
+
+@pytest.mark.parametrize(
+    ("cause", "verdict"), [("catalog", "Uploads of any size"), ("data", "Large objects")]
+)
+def test_the_verdict_says_which_uploads_fail(cause, verdict):
+    writes = LossLimits(nodes=None, drives=LossLimit(-1, (cause,)), zones=None)
+    report = HealthReport(
+        safety=Redundancy(catalogue=1, data=1, is_writable=False),
+        fault_tolerance=msgspec.structs.replace(tolerance(), writes=writes),
+    )
+    assert report.node_loss_verdict().startswith(verdict)

@@ -43,3 +43,9 @@ def test_a_full_catalog_drive_is_not_counted_with_the_data_drives():
     rings = DataRings({1: assign(members, None, partitions_count=4, width=3, version=1)})
     notice = space_notice(usages | {"cat-0": USAGES["s"], "cat-1": USAGES["+"]}, rings, "nodes")
     assert notice.startswith(f"{space_notice(usages, rings, 'nodes')}; 1 of 2 catalog drives out")
+
+
+@pytest.mark.parametrize("is_catalog_full", [False, True])
+def test_uploads_are_said_to_fail_only_if_they_need_a_full_catalog_drive(is_catalog_full):
+    notice = space_notice({"cat-0": USAGES["s"]}, None, "nodes", is_catalog_full=is_catalog_full)
+    assert ("uploads of any size fail" in notice) == is_catalog_full
