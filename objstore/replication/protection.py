@@ -31,10 +31,11 @@ class Protection(msgspec.Struct, frozen=True, kw_only=True):
     replicas_on_catalog_drives: int = 0
 
     def text(self) -> str:
-        return (
-            f"{counted(self.catalog_replicas, 'catalog replica')}; requests survive the loss of "
-            f"{counted(self.drives_without_outage, 'drive')}, and stored objects of {self.drives_without_loss}"
+        outage, loss = (
+            counted(count, "drive") if count else ""
+            for count in (self.drives_without_outage, self.drives_without_loss)
         )
+        return f"{counted(self.catalog_replicas, 'catalog replica')}; {_survival(outage, loss, 'one drive')}"
 
     def catalog_text(self) -> str:
         """Describe the loss of catalog drives alone, or return "" if there are none."""
@@ -45,11 +46,29 @@ class Protection(msgspec.Struct, frozen=True, kw_only=True):
         )
         if not count:
             return ""
-        every, spare = "it" if count == 1 else "all of them", replicas - majority_size(replicas)
-        return (
-            f"{held} of {counted(replicas, 'replica')} on {counted(count, 'catalog drive')}; requests survive the loss of "
-            f"{every if count <= spare else spare}, and stored objects of {every if held < replicas else replicas - 1}"
+        every = "that drive" if count == 1 else "all catalog drives"
+
+        def drives(lost: int) -> str:
+            return every if lost >= count else counted(lost, "catalog drive") if lost else ""
+
+        survival = _survival(
+            drives(replicas - majority_size(replicas)),
+            drives(count if held < replicas else replicas - 1),
+            every if count == 1 else "one catalog drive",
         )
+        return f"{held} of {counted(replicas, 'replica')} on {counted(count, 'catalog drive')}; {survival}"
+
+
+def _survival(without_outage: str, without_loss: str, one: str) -> str:
+    """The first two arguments name the drives that can be lost, and are empty if not even `one` can."""
+    if not without_loss:
+        return f"the loss of {one} can stop requests and destroy stored objects"
+    if without_outage == without_loss:
+        return f"requests and stored objects survive the loss of {without_loss}"
+    objects = f"stored objects survive the loss of {without_loss}"
+    if not without_outage:
+        return f"the loss of {one} can stop requests, but {objects}"
+    return f"requests survive the loss of {without_outage}, and {objects}"
 
 
 def protection_of(

@@ -463,7 +463,7 @@ def _notices(
     if not backend.is_removed():
         yield f"Durability    {backend.describe_durability()}"
         if len(backend.rings.current.members) > 1:
-            yield f"Lost drives   {protection.text()}, at full redundancy"
+            yield f"Lost drives   {protection.text()} (at full redundancy)"
         if text := protection.catalog_text():
             yield f"Catalog       {text}"
     yield from backend.notices

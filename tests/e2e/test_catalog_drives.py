@@ -62,7 +62,8 @@ def test_a_store_adopts_one_drive_and_gives_it_up_while_it_serves(folder):
         assert f"{ssd} (catalog drive)" in status
         assert f"Catalog dirs {ssd}" in store.banner()
         assert (
-            "1 of 3 replicas on 1 catalog drive; requests survive the loss of it" in store.banner()
+            "1 of 3 replicas on 1 catalog drive; requests and stored objects survive"
+            in store.banner()
         )
         after, capacity = store.admin(0, "cluster"), store.admin(0, "capacity")
         assert [one["role"] for one in after["drives"]] == ["data"] * 4 + ["catalog"]
@@ -96,7 +97,8 @@ def test_three_drives_hold_every_replica_and_commands_find_them(folder):
         store.wait_until_led_by(*ssds)
         assert len(store.leaders()) == 3
         assert (
-            "3 of 3 replicas on 3 catalog drives; requests survive the loss of 1," in store.banner()
+            "3 of 3 replicas on 3 catalog drives; requests survive the loss of 1 catalog drive,"
+            in store.banner()
         )
         store.wait_until_healthy()
         assert limits(store, "reads") == [1, 2, 1]

@@ -100,7 +100,10 @@ def fail(*paths):
 def test_a_server_heals_until_its_scheme_needs_all_drives(folder):
     with Store(folder, nodes=1, drives=9, tuned=ENDLESS_REBUILD) as store:
         store.begin()
-        assert "5 catalog replicas; requests survive the loss of 2 drives" in store.log(0)
+        assert (
+            "5 catalog replicas; requests and stored objects survive the loss of 2 drives"
+            in " ".join(store.log(0).split())
+        )
         paths = store.directories(0)
         fail(*paths[:2])
         store.write("during")

@@ -197,10 +197,31 @@ def test_the_parser_returns_drives_or_raises_value_error(text):
 @pytest.mark.parametrize(
     ("layout", "count", "text"),
     [
-        ("--drives 4", 1, "1 of 3 replicas on 1 catalog drive; requests survive the loss of it"),
-        ("--drives 5", 3, "3 of 3 replicas on 3 catalog drives; requests survive the loss of 1,"),
-        ("--drives 6", 2, "2 of 5 replicas on 2 catalog drives; requests survive the loss of all"),
-        ("--nodes 3", 2, "3 of 3 replicas on 6 catalog drives; requests survive the loss of 1,"),
+        (
+            "--drives 4",
+            1,
+            "1 of 3 replicas on 1 catalog drive; requests and stored objects survive the loss of that drive",
+        ),
+        (
+            "--drives 5",
+            3,
+            "3 of 3 replicas on 3 catalog drives; requests survive the loss of 1 catalog drive, and stored objects survive the loss of 2 catalog drives",
+        ),
+        (
+            "--drives 6",
+            2,
+            "2 of 5 replicas on 2 catalog drives; requests and stored objects survive the loss of all catalog drives",
+        ),
+        (
+            "--nodes 3",
+            2,
+            "3 of 3 replicas on 6 catalog drives; requests survive the loss of 1 catalog drive,",
+        ),
+        (
+            "--drives 1",
+            1,
+            "1 catalog drive; the loss of that drive can stop requests and destroy stored objects",
+        ),
     ],
 )
 def test_catalog_drives_change_only_the_line_about_the_catalog(layout, count, text):
