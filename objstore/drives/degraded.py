@@ -19,7 +19,7 @@ from objstore.replication.scheme import (
     write_quorum,
 )
 
-__all__ = ["Availability", "degraded_state", "offline_count", "unavailable_reason"]
+__all__ = ["Availability", "degraded_state", "unavailable_reason"]
 
 
 class Availability(NamedTuple):
@@ -50,7 +50,7 @@ class Availability(NamedTuple):
         if not (self.offline or self.catalog_offline):
             full = f", and {counted(self.full, 'drive')} ran out of space" if self.full else ""
             return f"no drive is offline, but some catalog partitions have no leader{full}"
-        text = offline_count(self.offline, self.directories)
+        text = f"{self.offline} of {self.directories} directories offline"
         if not self.catalog_offline:
             return text
         catalog = (
@@ -103,10 +103,6 @@ def _failing(
         yield f"objects larger than {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes cannot be written"
     if state.offline - state.healed > scheme_of_class(scheme, is_reduced=is_reduced).m:
         yield f"some objects larger than {inline_limit_bytes} bytes cannot be read"
-
-
-def offline_count(offline: int, total: int) -> str:
-    return f"{offline} of {total} directories offline"
 
 
 def _percent(partitions: int, state: Availability) -> int:

@@ -26,7 +26,6 @@ from objstore.config.root_keys import KeyPair, RootKeys, configured_root_keys
 from objstore.config.settings import Secret, Settings
 from objstore.consensus import ReplicaId
 from objstore.drives.cluster_drives import ClusterDrives, register_drives
-from objstore.drives.degraded import offline_count
 from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.inventory import DriveInventory
 from objstore.drives.mark_out import DriveMarkOutJob
@@ -408,7 +407,8 @@ def _add_offline_notice(readiness: Readiness, inventory: DriveInventory) -> None
 
     def notice() -> str:
         causes = [one.cause for one in inventory.counted()]
-        return offline_count(sum(map(bool, causes)), len(causes)) if any(causes) else ""
+        offline = sum(map(bool, causes))
+        return f"{offline} of {len(causes)} directories offline in the cluster" if offline else ""
 
     readiness.add_notice(
         "directories",
