@@ -70,6 +70,8 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
 
     An empty directory may be a mount point without its drive. Only the bootstrap of a new cluster writes etcd's data there.
     """
+    # The opened drives have absolute paths, and another spelling would count as another directory.
+    directories = [directory.absolute() for directory in directories]
     owners = {directory: _owner(directory) for directory in directories}
     own = [directory for directory, owner in owners.items() if owner in {node, ""}]
     blank = [directory for directory, owner in owners.items() if owner is None]

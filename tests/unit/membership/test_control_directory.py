@@ -7,6 +7,7 @@ import random
 import shutil
 import threading
 from contextlib import asynccontextmanager, closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import apsw
@@ -432,3 +433,11 @@ def test_startup_finds_the_newest_mirror_and_the_member_in_any_position(tmp_path
         assert locate_control(order, "own")[:2] == (new, old)
     assert locate_control([foreign, bare], "own") == ControlLocation(mirror=None, member=bare)
     assert not any(bare.iterdir())
+
+
+def test_a_relative_path_is_located_as_the_opened_drive_names_it(tmp_path, monkeypatch):
+    """Otherwise every start would restart the member, and log that it has moved."""
+    only = drive(tmp_path, "a")
+    monkeypatch.chdir(tmp_path)
+    location = locate_control([Path("a")], "own")
+    assert (location.member, location.mirror, location.drives()) == (only, only, [only])
