@@ -968,6 +968,8 @@ declare namespace Api {
     previous_scheme: string;
     rewrites_data: boolean;
     role: "catalog" | "data";
+    previous_catalog_replicas: number;
+    sole_catalog_directory: string;
   };
   type RetireRequest = {
     drive: string;
@@ -1186,6 +1188,7 @@ declare namespace Api {
     trash_retention_s: number;
     available_bytes: number | null;
     available_small_bytes: number | null;
+    is_catalog_full: boolean;
   };
   type StoreCompression = {
     is_enabled: boolean;
