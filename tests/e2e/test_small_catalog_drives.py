@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from contextlib import contextmanager
 
 import pytest
 from botocore.exceptions import ClientError
 
+from objstore.model.limits import MIB
+from objstore.storage.headroom import usage_of
 from tests.kit.machines.coded_cluster import BUCKET
 from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.loop_drives import LoopDrives
@@ -40,7 +43,7 @@ def contents(directory):
 
 def give_up(store, ssd):
     done = store.command("drive", "retire", ssd, "--yes")
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 0, done.stderr + store.log_tails()
     store.wait_for(ssd, "can be pulled")
     return done.stdout
 
@@ -256,11 +259,17 @@ def test_a_drive_that_is_too_small_keeps_its_margin_and_can_be_retired():
     require("drives")
     with (
         small_store(ssds=0, tuned=SMALL | with_timeouts(copy_stall_s=1.0)) as store,
-        LoopDrives(store.folder / "loops", count=1, size_mib=48) as drives,
+        LoopDrives(store.folder / "loops", count=1, size_mib=640) as drives,
     ):
         store.begin()
-        store.put([f"inline/{number}" for number in range(400)], 120_000)
-        (ssd,) = drives.directories
+        store.put([f"inline/{number}" for number in range(600)], 120_000)
+        ssd = drives.directories[0] / "catalog"
+        ssd.mkdir()
+        usage = usage_of(ssd, None)
+        with (ssd.parent / "other-data").open("wb") as other:
+            os.posix_fallocate(
+                other.fileno(), 0, usage.free_bytes - 2 * usage.reserve_bytes - 48 * MIB
+            )
         store.restart_with(0, ssd)
         wait_until(
             lambda: "too little space for more replicas" in store.command("status").stdout,
