@@ -277,6 +277,11 @@ def backup(  # noqa: PLR0913 - one for each option
         if made.manifest.shards and filesystems & _filesystems([made.folder]):
             click.echo(_SAME_FILESYSTEM)
         result["is_recorded"] = result["is_complete"] and _try_to_record(record)
+    return _report_faults(made, _LOST_STEP if dirs else _CLUSTER_LOST_STEP)
+
+
+def _report_faults(made: Backup, lost_step: str) -> int:
+    """Print the warnings of a backup, and return the exit code."""
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
     _report("warning: failed cleanups", made.cleanup_warnings, _CLEANUP_STEP)
@@ -285,7 +290,7 @@ def backup(  # noqa: PLR0913 - one for each option
         _report(
             "unreadable objects that were left out of the backup",
             made.manifest.unreadable,
-            _LOST_STEP if dirs else _CLUSTER_LOST_STEP,
+            lost_step,
         ),
     )
 

@@ -82,8 +82,9 @@ async def retire(
 def _effect(plan: api.RetirePlan) -> str:
     if plan.role == CATALOG_ROLE and plan.sole_catalog_directory:
         return (
-            f"The catalog replicas move off {plan.directory}. The catalog falls from {plan.previous_catalog_replicas} copies to one, "
-            f"in {plan.sole_catalog_directory}: if that drive fails, you need a backup. To keep the copies, add another drive."
+            f"The catalog replicas move off {plan.directory}. "
+            f"The catalog falls from {plan.previous_catalog_replicas} copies to one, in {plan.sole_catalog_directory}: "
+            "if that drive fails, you need a backup. To keep the copies, add another drive."
         )
     if plan.role == CATALOG_ROLE:
         return f"The catalog replicas move off {plan.directory}, to other catalog drives or to the data drives."

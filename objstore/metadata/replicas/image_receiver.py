@@ -6,12 +6,17 @@ The implementation for a receiver on another node is in `metadata.nodes.copies`.
 from __future__ import annotations
 
 from concurrent.futures import Future
+from contextlib import suppress
+from pathlib import Path
 from typing import Final, Protocol
 
+from objstore.consensus import ReplicaId
 from objstore.metadata.replicas.events import Event, Stage
 from objstore.metadata.sqlite.partition_rows import CopyId, Slice
-from objstore.model.errors import DriveUnavailable
+from objstore.model.drive_roles import is_catalog_drive
+from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
+from objstore.storage.headroom import usage_of
 
 __all__ = ["STAGE_S", "ImageReceiver", "LocalReceiver", "StagingStore"]
 
@@ -41,13 +46,20 @@ class ImageReceiver(Protocol):
 class StagingStore(Protocol):
     """The subset of the `ReplicaStore` interface that message delivery and image transfers need."""
 
+    path: Path
+    replica: ReplicaId
+
     def staged_digest(self, partition: PartitionId) -> bytes:
         """Return the digest of the batches that the partition's latest image transfer has stored."""
         ...
 
-    def require_room(self) -> None:
-        """Raise `StorageFull` if the drive must not take more rows of an image. Blocks."""
+    @property
+    def growth_bytes(self) -> int:
+        """The most that the next checkpoint can grow the catalog file."""
         ...
+
+    @property
+    def is_drive_low(self) -> bool: ...
 
     @property
     def queued(self) -> int:
@@ -72,7 +84,7 @@ class LocalReceiver:
         self._store = store
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        self._store.require_room()
+        self._require_room()
         settled: Future[bool] = Future()
         self._store.post(Stage(partition, copy, piece, settled.set_result))
         try:
@@ -85,3 +97,20 @@ class LocalReceiver:
 
     def digest(self, partition: PartitionId) -> bytes:
         return self._store.staged_digest(partition)
+
+    def _require_room(self) -> None:
+        """Keep images out of the upload margin of a catalog drive, which may be too small for the catalog.
+
+        A drive that they had filled could neither accept uploads nor hand its replicas back.
+        """
+        store = self._store
+        if not is_catalog_drive(store.replica):
+            return
+        with suppress(OSError):  # The writer thread reports a failed drive.
+            usage = usage_of(store.path.parent, None)
+            left_bytes = usage.free_bytes - store.growth_bytes - 2 * usage.reserve_bytes
+            if left_bytes < 0 or store.is_drive_low:
+                raise StorageFull(
+                    "the catalog drive has too little space for more replicas; enlarge or retire it",
+                    drive=str(store.path.parent),
+                )

@@ -53,7 +53,6 @@ from objstore.metadata.sqlite.row_changes import RowChanges
 from objstore.metadata.sqlite.shared_reader import SharedReader
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import Command, CommandResult
-from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
@@ -63,7 +62,6 @@ from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
 from objstore.sqlite.progress import ThreadProgress
-from objstore.storage.headroom import usage_of
 from objstore.survey import await_server, hangs
 from objstore.tasks import wait_for_event
 
@@ -191,21 +189,9 @@ class ReplicaStore:
     def staged_digest(self, partition: PartitionId) -> bytes:
         return self._machine.installer.digest(partition)
 
-    def require_room(self) -> None:
-        """Keep images out of the upload margin of a catalog drive, which may be too small for the catalog.
-
-        A drive that they had filled could neither accept uploads nor hand its replicas back. Any thread may call this.
-        """
-        if not is_catalog_drive(self.replica):
-            return
-        with contextlib.suppress(OSError):  # The writer thread reports a failed drive.
-            usage = usage_of(self.path.parent, None)
-            left_bytes = usage.free_bytes - self.growth_bytes - 2 * usage.reserve_bytes
-            if left_bytes < 0 or self._machine.history.is_drive_low:
-                raise StorageFull(
-                    "the catalog drive has too little space for more replicas; enlarge or retire it",
-                    drive=str(self.path.parent),
-                )
+    @property
+    def is_drive_low(self) -> bool:
+        return self._machine.history.is_drive_low
 
     @property
     def growth_bytes(self) -> int:

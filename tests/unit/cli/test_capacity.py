@@ -205,7 +205,10 @@ def test_the_parser_returns_drives_or_raises_value_error(text):
         (
             "--drives 5",
             3,
-            "3 of 3 replicas on 3 catalog drives; requests survive the loss of 1 catalog drive, and stored objects survive the loss of 2 catalog drives",
+            (
+                "3 of 3 replicas on 3 catalog drives; requests survive the loss of 1 catalog drive, "
+                "and stored objects survive the loss of 2 catalog drives"
+            ),
         ),
         (
             "--drives 6",
