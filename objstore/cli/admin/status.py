@@ -15,7 +15,7 @@ from objstore.cli.admin.drives import drive_lines
 from objstore.cli.errors import RequestError
 from objstore.cli.healing import work_text
 from objstore.cli.output import echo, echo_response, scheme_text, space_line, with_store
-from objstore.model.drive_roles import CATALOG_ROLE
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -115,12 +115,16 @@ def _status_lines(
 ) -> Iterator[str]:
     kinds: dict[str, list[bool]] = {}
     has_roles = any(drive.role == CATALOG_ROLE for drive in cluster.drives)
-    for drive in sorted(cluster.drives, key=lambda drive: drive.role == CATALOG_ROLE):
+    by_role = sorted(cluster.drives, key=lambda drive: drive.role == CATALOG_ROLE)
+    for drive in by_role:
         kinds.setdefault(f"{drive.role} drive" if has_roles else "drive", []).append(drive.is_up)
     counts = [f"{sum(up)} of {counted(len(up), kind)}" for kind, up in kinds.items()]
     drives = f"{' and '.join(counts) or '0 of 0 drives'} online"
     yield f"{cluster.state}, {drives}, objects stored as {scheme_text(cluster.scheme)}"
     yield from drive_lines(cluster)
+    if [drive.role for drive in by_role] == [DATA_ROLE, CATALOG_ROLE]:
+        data, catalog = (drive.directory for drive in by_role)
+        yield f"The store depends on both {data} and {catalog}: if either fails, you need a backup."
     for name, problem in _by_name(report).items():
         yield f"{name}: {problem}"
     running = "waits for the server" if cluster.state == "stopped" else "is running"
