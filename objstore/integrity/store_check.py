@@ -56,7 +56,12 @@ from objstore.survey import hangs, responding
 __all__ = ["OBJECTS_NAMED_MAX", "CheckedDirectory", "StoreCheck", "check_store"]
 
 _FINDINGS_SHOWN: Final = 20
+_SEVERITY: Final = tuple(Agreement)
 OBJECTS_NAMED_MAX: Final = 100_000
+_MOVE_STEP: Final = (
+    "catalog replicas are missing or joining while they move, as after a drive was added, retired or replaced. "
+    "Let the server run until `objstore-node status` no longer shows the job `catalog-rebalance`, and check again."
+)
 _UNFINISHED: Final = (
     "the structure of {} was not fully verified, because the server wrote too much meanwhile. "
     "Run the check while there are fewer writes"
@@ -76,7 +81,7 @@ class StoreCheck:
     directories: list[CheckedDirectory]
     partitions: Counter[Agreement] = field(default_factory=Counter)
     findings: list[str] = field(default_factory=list)
-    """A description of each partition whose replicas are not identical."""
+    """A description of each partition whose replicas are not identical, the most serious first."""
     unreadable: list[str] = field(default_factory=list)
     """Objects with too few intact shards to be read."""
     snapshots: dict[str, list[str]] = field(default_factory=dict)
@@ -140,6 +145,9 @@ class StoreCheck:
             or any(d.missing or d.damaged for d in self.directories)
         ):
             yield f"Next step: {REPAIR_STEP}"
+        is_incomplete = self.partitions[Agreement.MISSING] or self.partitions[Agreement.JOINING]
+        if is_incomplete and not any(d.problem for d in self.directories):
+            yield f"Next step: {_MOVE_STEP}"
         if any(f"{CONTROL_FILE_NAME} is damaged" in text for text in self.database_problems):
             yield CONTROL_STEP
 
@@ -184,7 +192,8 @@ def _check(directories: Sequence[Path]) -> StoreCheck:
     result.key_problems = inspect_store_key(layout.control_file, present).problems
     result.key_problems += inspect_root_keys(layout.control_file, present)
     result.directories += _not_named(layout, directories, by_slot.keys())
-    for partition, agreement, text in compare_replicas(_homes(layout.metadata, readings), readings):
+    compared = compare_replicas(_homes(layout.metadata, readings), readings)
+    for partition, agreement, text in sorted(compared, key=lambda one: -_SEVERITY.index(one[1])):
         result.partitions[agreement] += 1
         if agreement is not Agreement.SAME:
             result.findings.append(f"partition {partition}: {agreement.value} ({text})")

@@ -10,7 +10,7 @@ import pytest
 
 from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout
-from objstore.metadata.replicas.comparison import read_replicas
+from objstore.metadata.replicas.comparison import Agreement, read_replicas
 from objstore.metadata.sqlite.extent_owners import owners_of
 from objstore.model.startup import StartupError
 from tests.kit.catalogues.tiny_stores import TinyServer
@@ -131,3 +131,18 @@ def test_a_directory_without_its_catalogue_is_told(tmp_path, monkeypatch, is_mea
         gone.unlink()
     problems = [bool(checked.problem) for checked in check_store(directories).directories]
     assert problems == [True, False, False]
+
+
+def test_lagging_replicas_do_not_hide_the_faults(tmp_path, monkeypatch):
+    """Only the first 20 findings are printed."""
+    with TinyServer([tmp_path / "d"]):
+        pass
+    states = [*[Agreement.BEHIND] * 30, Agreement.MISSING, Agreement.DAMAGED]
+    compared = [(partition, state, "a") for partition, state in enumerate(states)]
+    monkeypatch.setattr("objstore.integrity.store_check.compare_replicas", lambda *_: compared)
+    shown = [line for line in check_store([tmp_path / "d"]).lines() if "  partition " in line]
+    assert shown[:3] == [
+        "  partition 31: damaged (a)",
+        "  partition 30: missing (a)",
+        "  partition 0: behind (a)",
+    ]
