@@ -38,6 +38,8 @@ async def list_drives(client: api.Client, *, is_json: bool) -> None:
 def drive_lines(cluster: api.Cluster, *, with_ids: bool = False) -> Iterator[str]:
     for one in (*cluster.drives, *cluster.released):
         state = f"{format_size(one.free_bytes)} of {format_size(one.size_bytes)} free"
+        if not one.size_bytes:
+            state = "free space unknown, because it has not responded"
         if one in cluster.released:
             state = "retired"
         elif not one.is_up or one.is_full:
