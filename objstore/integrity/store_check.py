@@ -265,8 +265,10 @@ def _not_named(
     for record in layout.records.values():
         path, slot = Path(record.path), slot_of(record)
         if slot in members - found and path.absolute() not in named:
+            # A catalog drive that is mounted at its last path is found without being listed.
+            hint = ", or is not mounted" if is_catalog_drive(slot) else ""
             yield CheckedDirectory(
-                directory=path, problem="belongs to the store but was not listed"
+                directory=path, problem=f"belongs to the store but was not listed{hint}"
             )
 
 

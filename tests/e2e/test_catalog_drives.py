@@ -126,7 +126,8 @@ def test_three_drives_hold_every_replica_and_commands_find_them(folder):
         refused = offline("user", "add", "copied", directories=copies)
         assert f"{ssds[0]}: this catalog drive is not listed" in refused.stderr, refused
         checked = store.run(CURRENT, "check", *map(str, copies))
-        assert f"{ssds[0]}: belongs to the store but was not listed" in checked.stdout
+        absent = f"{ssds[0]}: belongs to the store but was not listed, or is not mounted"
+        assert absent in checked.stdout
         assert checked.returncode == 1
 
 
