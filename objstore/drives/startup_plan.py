@@ -520,6 +520,8 @@ def _require_majorities(
     ):
         raise _mixed_error(members)
     needed = frozenset[DriveId]().union(*short) - (controls & catalogs)
+    # An old replica set can still name drives that were replaced since.
+    needed = needed & known.members.keys() or needed
     causes = sorted(_why_missing(drive, probes, known, places) for drive in needed)
     if known.lacks_partitions or len(known.control) == 1:
         damaged = (s.path for s in members if s.drive in known.control)

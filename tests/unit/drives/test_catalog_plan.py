@@ -64,6 +64,13 @@ def test_slips_are_refused(probes, count, text):
     assert text in refusal(probes, layout(count))
 
 
+def test_a_refusal_names_no_drive_that_was_replaced():
+    groups = layout(3).groups | {frozenset({"cat-0", "cat-1", "cat-old"})}
+    text = refusal(DISKS, layout(3, groups=groups))
+    assert "/ssd/2" in text
+    assert "cat-old" not in text
+
+
 def test_outdated_copies_replace_half_of_the_data_drives_only_at_their_paths():
     def probes(folder):
         paths = {number: f"{folder}/{number}" for number in (2, 3)}
