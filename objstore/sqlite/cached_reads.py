@@ -17,6 +17,7 @@ import apsw
 from objstore import machine
 from objstore.machine import read_into
 from objstore.sqlite.overlay import is_view
+from objstore.sqlite.python_vfs import PythonVfs
 
 __all__ = ["CachedVfs", "WouldBlock", "cached_vfs"]
 
@@ -32,7 +33,7 @@ class WouldBlock(Exception):
         """Whatever identifies the database to the owner of the connection."""
 
 
-class CachedVfs(apsw.VFS):
+class CachedVfs(PythonVfs):
     """The VFS for one connection. Its reads wait until `stop_waiting`, so that the connection can be opened."""
 
     def __init__(self, descriptor: int) -> None:

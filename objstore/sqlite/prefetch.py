@@ -17,6 +17,7 @@ from objstore.cgroups import spare_memory_bytes
 from objstore.model.limits import MIB
 from objstore.sqlite.btree_pages import PARSE_ERRORS, children_of
 from objstore.sqlite.overlay import overlaid, vfs_of
+from objstore.sqlite.python_vfs import PythonVfs
 
 __all__ = ["prefetching_vfs"]
 
@@ -77,7 +78,7 @@ class _File(apsw.VFSFile):
         return children_of(super().xRead(size, (page - 1) * size))
 
 
-class _Vfs(apsw.VFS):
+class _Vfs(PythonVfs):
     def __init__(self, base: str) -> None:
         self.name, self._base = f"objstore-prefetch-{base}", base
         super().__init__(self.name, base)
