@@ -39,10 +39,10 @@ def before_first_call(monkeypatch, module, name, action):
     """Run `action` once, when the backup first reaches a function."""
     original = getattr(module, name)
 
-    def interrupted(*arguments):
+    def interrupted(*arguments, **options):
         monkeypatch.setattr(module, name, original)
         action()
-        return original(*arguments)
+        return original(*arguments, **options)
 
     monkeypatch.setattr(module, name, interrupted)
 

@@ -9,6 +9,15 @@ import { t, textOr } from "../texts.js";
 const LOOK_MS = 10_000;
 const GUARANTEES = /** @type {const} */ (["no_data_loss", "older_writes", "reads", "writes"]);
 const KINDS = /** @type {const} */ (["nodes", "drives", "data_drives", "catalog_drives", "zones", "drives_after_node"]);
+const HEADINGS = /** @type {const} */ ({
+  guarantee: "tolerance.guarantee",
+  nodes: "tolerance.nodes",
+  drives: "tolerance.drives",
+  data_drives: "tolerance.data-drives",
+  catalog_drives: "tolerance.catalog-drives",
+  zones: "tolerance.zones",
+  drives_after_node: "tolerance.after-node",
+});
 
 export function Tolerance() {
   const { data, error, reload } = useLoaded(
@@ -35,9 +44,7 @@ export function Tolerance() {
         h(
           "tr",
           null,
-          /** @type {const} */ (["guarantee", ...kinds]).map((name) =>
-            h("th", { scope: "col" }, t(`tolerance.${name === "drives_after_node" ? "after-node" : name.replace("_", "-")}`)),
-          ),
+          /** @type {const} */ (["guarantee", ...kinds]).map((name) => h("th", { scope: "col" }, t(HEADINGS[name]))),
         ),
       ),
       h(

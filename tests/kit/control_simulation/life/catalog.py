@@ -64,7 +64,7 @@ def leader_of(
 class StandaloneReplicas:
     """Stands in for `NodeReplicas` at the first start of a server with three or more drives."""
 
-    catalog = None
+    catalog = sole_drive = None
     coordinator = SimpleNamespace(run=lambda: asyncio.Event().wait())
 
     def __init__(self, control: ControlStore, *, node: NodeId, **_options: object) -> None:
@@ -79,6 +79,9 @@ class StandaloneReplicas:
             create_file(site.directory)
         MACHINE.get().contents.partitions = members_of(rings[max(rings)])
         await self._control.put(FOUNDED, b"1")
+
+    def is_only_voter(self, _drive: object) -> bool:
+        return False
 
     async def close(self) -> None:
         """No file is open."""
