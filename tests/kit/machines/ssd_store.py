@@ -46,12 +46,14 @@ class SsdStore(CodedCluster):
         super().__init__(folder, nodes=nodes, drives=drives, tuned=tuned)
         self.ssds = {node: [self.ssd(node, n) for n in range(k)] for node, k in enumerate(ssds)}
         self.options: Sequence[str] = ("--drive-out-after-s", "1s")
+        self._log_starts: dict[int, int] = {}
 
     def ssd(self, node: int = 0, number: int = 0) -> Path:
         return self.folder / f"node-{node}" / f"ssd-{number}"
 
     def start(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
         listed = [f"--catalog-dir={path}" for path in self.ssds.get(node, ())]
+        self._log_starts[node] = len(self.log(node)) if self.log_path(node).exists() else 0
         super().start(node, code, (*self.options, *listed, *options))
 
     def begin(self, code: Path = CURRENT) -> None:
@@ -78,8 +80,12 @@ class SsdStore(CodedCluster):
 
     def banner(self, node: int = 0) -> str:
         """Return the output since the last start became ready, in one line."""
-        wait_until(lambda: "Root keys" in self.log(node).rpartition(" is ready after ")[2])
-        return " ".join(self.log(node).rpartition(" is ready after ")[2].split())
+
+        def printed() -> str:
+            return self.log(node)[self._log_starts[node] :].partition(" is ready after ")[2]
+
+        wait_until(lambda: "Root keys" in printed(), self.log_tails)
+        return " ".join(printed().split())
 
     def write(self, prefix: str) -> None:
         for size in _SIZES:
