@@ -14,6 +14,7 @@ _CHECK = "Only `check`, `backup` and `restore` use it. They read the whole store
 MAY_GROW = {
     "FROM shards WHERE ?1 IN (x'', bucket_id) GROUP BY partition": _BUCKETS,
     "part_bytes FROM shards WHERE partition=? ORDER BY bucket_id": _BUCKETS,
+    "number, bucket_id, versions + delete_markers FROM shards": _BUCKETS,
     "INSERT INTO temp.watched": _BUCKETS,
     "DELETE FROM replica_log WHERE partition=? AND entry>=?": "A file retains at most 1 GiB of log.",
     "AS counted FROM shards s": "The scrub compares the usage counters only in files of up to 256 MiB.",
@@ -35,9 +36,10 @@ NOT_RUN = {
     "metadata.sqlite.statements.SELECT_OF_SIZE": _DAMAGED,
     "metadata.sqlite.statements.REMOVE_REPAIR_OF_": _DAMAGED,
     "metadata.sqlite.statements.SELECT_BUCKET_UPLOADS": "From feature level 4, `PurgeShard` aborts the uploads in batches.",
-    "metadata.sqlite.packed_records._READ_PIECES": "It reads the pieces of one record.",
     "metadata.sqlite.reference_pages._BUCKET": "It reads the rows of bucket partitions.",
-    "sqlite.tree_scan.": "It reads the schema.",
+    "metadata.sqlite.read_ahead._ROWS": "It reads the row of one bucket partition.",
+    "metadata.sqlite.read_ahead._INLINE": "It reads 24 rows by their primary key.",
+    "metadata.sqlite.partition_rows._INLINE": "It reads one row by its primary key.",
     "metadata.sqlite.final_damage.": "It reads the schema.",
     "metadata.sqlite.packed_records.triggers": _TRIGGER,
     "metadata.sqlite.row_changes._triggers": _TRIGGER,
@@ -75,6 +77,7 @@ JOBS_WITHOUT_ROWS = {
         "It works on the control store.",
     ),
     "backup-monitor": "It reads one record.",
+    "scrub-status": "It reads a page of findings from the control store, and looks each one up with queries that are measured.",
     **dict.fromkeys(("key-monitor", "ldap-refresh"), "It asks an external service."),
     **dict.fromkeys(
         ("bucket-recovery", "restored-buckets"),

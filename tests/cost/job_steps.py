@@ -15,7 +15,7 @@ from tests.cost.filled_store import FilledStore
 from tests.cost.meter import Meter
 from tests.model.clock import DAY, iso_time
 
-_PAUSES = {"changes": 1, "scrubber": 12, "lifecycle": 24, "rollback-check": 10_000}
+_PAUSES = {"changes": 1, "scrubber": 12, "lifecycle": 24, "mover": 100, "rollback-check": 10_000}
 """By default, a job is cancelled at its 8th pause. After its first, `changes` would run its consumers at their own pace."""
 _INVENTORY = (
     "<InventoryConfiguration><Id>all</Id><IsEnabled>true</IsEnabled>"

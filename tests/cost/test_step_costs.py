@@ -27,6 +27,7 @@ from tests.cost.exceptions import JOBS_WITHOUT_ROWS, MAY_GROW, NOT_RUN
 from tests.cost.filled_store import FilledStore
 from tests.cost.meter import Meter
 from tests.cost.sql_sites import sql_sites
+from tests.kit.fakes.cold_cache import ColdCache
 
 pytestmark = pytest.mark.system
 
@@ -84,6 +85,9 @@ def lower_limits(patch: pytest.MonkeyPatch) -> None:
 def measure(home: Path, size: int) -> Meter:
     with pytest.MonkeyPatch.context() as patch:
         lower_limits(patch)
+        ColdCache(
+            patch
+        )  # It is never emptied, so lookups stay on the event loop, whatever the filesystem.
         meter = Meter(patch, may_grow)
         store = FilledStore(patch, home / str(size), size)
         try:

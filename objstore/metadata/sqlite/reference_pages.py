@@ -48,9 +48,7 @@ _QUERY_ROWS: Final = 128
 
 _COLUMNS: Final = TABLES["objects"].columns
 _VERSION_ID, _INLINE_ID, _RECORD = map(_COLUMNS.index, ("version_id", "inline_id", "record"))
-_BUCKETS: Final = (
-    "SELECT number, bucket_id, versions + delete_markers FROM shards WHERE partition=?"
-)
+_BUCKETS: Final = "SELECT partition, number, bucket_id, versions + delete_markers FROM shards"
 _BUCKET: Final = "SELECT partition, bucket_id FROM shards WHERE number=?"
 
 
@@ -130,10 +128,12 @@ class ReferencePages:
 
     def _begin(self) -> None:
         rows_count, watch = 0, PageWatch.begin(self._connection)
-        for partition in self._requested:
-            rows: list[Any] = self._connection.execute(_BUCKETS, (partition,)).fetchall()
-            self._buckets |= {row[0]: (partition, row[1]) for row in rows}
-            rows_count += sum(row[2] for row in rows)
+        requested = set(self._requested)
+        rows: list[Any] = self._connection.execute(_BUCKETS).fetchall()
+        for partition, number, bucket_id, count in rows:
+            if partition in requested:
+                self._buckets[number] = partition, bucket_id
+                rows_count += count
         self._file = PageFile(watch)
         if rows_count >= ROWS_MIN and watch is not None and self._file.attach(self._connection):
             self._numbers = sorted(self._buckets)
