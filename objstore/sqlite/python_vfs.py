@@ -10,6 +10,8 @@ __all__ = ["PythonVfs"]
 
 
 class PythonVfs(apsw.VFS):
+    """A VFS that can open a database below a symbolic link."""
+
     def xFullPathname(self, name: str) -> str:  # noqa: N802 - SQLite's name
         """Resolve symbolic links. SQLite's own method reports them with `SQLITE_OK_SYMLINK`, which APSW raises as an error."""
         return os.path.realpath(name)
