@@ -42,7 +42,10 @@ LOWEST_TESTS = (
     "http/test_iceberg_catalog.py",
     "http/test_oidc_tokens.py",
     "http/test_web_identity.py",
+    "unit/metadata/sqlite/test_checkpointer.py",
     "unit/model/test_digests.py",
+    "unit/sqlite/test_ballast.py",
+    "unit/sqlite/test_file.py",
 )
 """Together they use every dependency that a server imports."""
 

@@ -18,6 +18,7 @@ import apsw
 
 from objstore import machine
 from objstore.free_space import NO_ROOM, note_exhausted
+from objstore.sqlite.wal_frames import wal_frames
 
 __all__ = ["FullAtSyncError", "FullErrorTranslator"]
 
@@ -70,7 +71,7 @@ class FullErrorTranslator:
         try:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
-            frames, checkpointed = connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
+            frames, checkpointed = wal_frames(connection)
             if self._is_checkpoint or frames < 0:
                 return checkpointed == 0
             frame_bytes = _FRAME_HEADER_BYTES + connection.pragma("page_size")

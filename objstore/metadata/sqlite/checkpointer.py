@@ -18,6 +18,7 @@ from objstore import machine
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.sqlite.file import descriptors_of
 from objstore.sqlite.full_errors import FullErrorTranslator
+from objstore.sqlite.wal_frames import wal_frames
 
 __all__ = ["Checkpoint", "Checkpointer"]
 
@@ -103,7 +104,7 @@ class Checkpointer:
         started = monotonic()
         try:
             with FullErrorTranslator(connection, is_checkpoint=True):
-                _, done_before = connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
+                done_before = wal_frames(connection).checkpointed
                 _, done = connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
         except (apsw.BusyError, apsw.FullError):
             return None

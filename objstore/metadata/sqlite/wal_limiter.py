@@ -33,6 +33,7 @@ from objstore.sqlite.file import wal_size_bytes
 from objstore.sqlite.free_pages import FreePages
 from objstore.sqlite.full_errors import FullErrorTranslator
 from objstore.sqlite.page_watch import watched
+from objstore.sqlite.wal_frames import wal_frames
 
 __all__ = ["WalLimiter"]
 
@@ -260,11 +261,11 @@ class WalLimiter:
 
     def _checkpoint(self, mode: int) -> bool:
         self._collect()
-        started, checkpoint = monotonic(), self._connection.wal_checkpoint
+        started = monotonic()
         try:
             with self._full_errors:
-                _, done_before = checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
-                pages_count, done = checkpoint(mode=mode)
+                done_before = wal_frames(self._connection).checkpointed
+                pages_count, done = self._connection.wal_checkpoint(mode=mode)
         except (apsw.BusyError, apsw.FullError):
             self._size.record(0.0, 0.0)
             return False

@@ -12,6 +12,7 @@ from objstore import machine
 from objstore.metadata.sqlite import checkpointer
 from objstore.metadata.sqlite.checkpointer import Checkpointer
 from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.sqlite.wal_frames import wal_frames
 from tests.needs import require
 
 
@@ -32,10 +33,10 @@ def run(background):
 
 def test_background_checkpoint_lets_the_next_commit_restart_the_wal(connection, background):
     write(connection, 1)
-    frames, _ = connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
+    frames = wal_frames(connection).committed
     assert run(background)[:2] == (0, frames)
     write(connection, 2)
-    assert connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)[0] < frames
+    assert wal_frames(connection).committed < frames
 
 
 def test_background_checkpoint_stops_at_a_read_transaction(path, connection, background):

@@ -16,6 +16,7 @@ from objstore.metadata.sqlite.wal_limiter import CHECKPOINT_BYTES, CHECKPOINT_ST
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BALLAST_BYTES, BallastFile
 from objstore.sqlite.free_pages import FreePages
+from objstore.sqlite.wal_frames import wal_frames
 
 
 def write(connection, number, size):
@@ -200,7 +201,7 @@ def test_commits_do_not_wait_for_the_pages_that_a_long_read_has_held_back(path, 
         uploads.run(60)
     uploads.run(20)
     assert max(uploads.drive.seeks) < 2 * FIRST_LIMIT
-    assert uploads.connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)[0] < 1_000
+    assert wal_frames(uploads.connection).committed < 1_000
 
 
 def test_small_checkpoints_do_not_raise_the_limit():
