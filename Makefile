@@ -58,7 +58,7 @@ test-fast: announce-test-fast setup ## Run all tests that need only .venv (COVER
 	$(if $(COVERAGE),@$(BIN)/python -m slipcover --merge results/coverage/*/*.json --out results/coverage.json --fail-under $(COVERAGE_PERCENT_MIN) \
 		> results/coverage.txt; status=$$?; echo "Line coverage (at least $(COVERAGE_PERCENT_MIN)%):" $$(tail -1 results/coverage.txt); exit $$status)
 
-# Otherwise every worker of the first run compiles all test modules and instruments the product, at the same time as the others.
+# Otherwise every worker of the first run compiles all test modules, at the same time as the others.
 test-bytecode: setup
 	@mkdir -p results
 	$(BIN)/python -m pytest $(if $(COVERAGE),$(MEASURED)) --collect-only -qq --ignore tests/tidy > results/collected.txt || { cat results/collected.txt; exit 1; }
@@ -112,7 +112,7 @@ check-extended: ## Run the scheduled pipeline: all clients, the system tests and
 # For the workflows' Debian containers, where the checkout belongs to another user than root.
 ci-machine:
 	apt-get update
-	DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends default-jdk-headless e2fsprogs iproute2 maven python3-venv slapd
+	DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends e2fsprogs iproute2 maven python3-venv slapd
 	git config --global --add safe.directory "$(CURDIR)"
 
 actionlint: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin

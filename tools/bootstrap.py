@@ -36,8 +36,8 @@ def leave_old_python(arguments):
     if found and "--this-python" not in arguments:
         os.execvp(found[0], [found[0], "-EsS"] + arguments)
     version = "%d.%d.%d" % sys.version_info[:3]
-    wanted = found[0] if found else "python3.13"
-    how = " (brew install python@3.13, or from python.org)" if sys.platform == "darwin" else ""
+    wanted = found[0] if found else "python3.14"
+    how = " (brew install python@3.14, or from python.org)" if sys.platform == "darwin" else ""
     first = "" if found else "install a newer one%s, then " % how
     sys.exit(
         "setup: Python %s is too old, objstore needs 3.11 or later: %smake PYTHON=%s run"

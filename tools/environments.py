@@ -174,10 +174,14 @@ def digest(folder: Path, profile: str) -> str:
 
 
 def choose_python() -> str:
-    """Return the interpreter for an environment: this one, or the distribution's where that is built better.
+    """Return the interpreter for an environment.
 
-    The same requests cost a tenth to a quarter less with an optimised build, which pyenv's are not by default.
+    The first choice is the version in `.python-version`, for which every locked library has a wheel. Without it, the choice is
+    this interpreter, or the distribution's where that is built better: the same requests cost a tenth to a quarter less with an
+    optimised build, which pyenv's are not by default.
     """
+    if preferred := preferred_python():
+        return preferred
     if is_optimised(sysconfig.get_config_var("CONFIG_ARGS") or "", sys.base_prefix):
         return sys.executable
     suits = "import sys; sys.exit(sys.base_prefix != '/usr' or sys.version_info < (3, 11))"
@@ -187,6 +191,17 @@ def choose_python() -> str:
     except OSError:
         is_better = False
     return OF_DISTRIBUTION if is_better else sys.executable
+
+
+def preferred_python() -> str | None:
+    """Return the interpreter of the version in `.python-version`, or None if PATH has none that runs."""
+    version = (ROOT / ".python-version").read_text(encoding="utf-8-sig").strip()
+    command = [f"python{version}", "-I", "-c", "import sys; print(sys.executable)"]
+    try:
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        return None  # pyenv has a command for each installed version, but only those of the selected versions run.
+    return os.fsdecode(done.stdout).strip()
 
 
 def is_optimised(build_options: str, base_prefix: str) -> bool:

@@ -3,7 +3,7 @@
     python tools/smoke.py                            with the oldest and the newest Python that the package names
     python tools/smoke.py 3.12 /opt/bin/python3.14   with these
 
-Python 3.11 gets every dependency at its lower bound (`requirements/lowest.lock`), and also runs a selection of the tests.
+Each Python also runs a selection of the tests. Python 3.11 gets every dependency at its lower bound (`requirements/lowest.lock`).
 
 What this catches: files missing from the wheel, a dependency that only the development environment has, an entry point
 that does not start, an interpreter on which it works differently. A Python that the machine lacks is told, and the next older one
@@ -30,7 +30,7 @@ sys.path.insert(0, str(ROOT / "tools"))
 from uv_program import Uv  # noqa: E402 - found through the line above, as a script has no package
 
 READY_S_MAX = 60.0
-LOWEST_TESTS = (
+SELECTED_TESTS = (
     "e2e/test_backends.py::test_backend[multidrive-2]",
     "e2e/test_boto3_objects.py",
     "e2e/test_libraries.py",
@@ -42,12 +42,14 @@ LOWEST_TESTS = (
     "http/test_iceberg_catalog.py",
     "http/test_oidc_tokens.py",
     "http/test_web_identity.py",
+    "unit/machine",
     "unit/metadata/sqlite/test_checkpointer.py",
     "unit/model/test_digests.py",
     "unit/sqlite/test_ballast.py",
     "unit/sqlite/test_file.py",
+    "unit/testing/test_forks.py",
 )
-"""Together they use every dependency that a server imports."""
+"""Together they use every dependency that a server imports, and the calls that differ between builds of Python."""
 
 
 def main(arguments: list[str]) -> int:
@@ -119,19 +121,12 @@ def try_out(wheel: Path, interpreter: str, *, has_oldest: bool) -> None:
         # Each of its processes would compile everything anew where none may keep what it compiled.
         environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", "PYTHONPATH": str(folder)}
         subprocess.run(tour, check=True, cwd=folder, env=environment)
-        if has_oldest:
-            # Old libraries have deprecation warnings of their own.
-            tests = [
-                tour[0],
-                "-m",
-                "pytest",
-                "-q",
-                "-Wignore",
-                "-pno:cacheprovider",
-                f"--basetemp={folder / 'tmp'}",
-            ]
-            tests += [f"tests/{name}" for name in LOWEST_TESTS]
-            subprocess.run(tests, check=True, cwd=ROOT, env=environment | {"PYTHONPATH": ""})
+        if not has_oldest:
+            add_test_tools(folder / "venv")
+        # Old libraries have deprecation warnings of their own.
+        options = ["-q", "-Wignore", "-pno:cacheprovider", f"--basetemp={folder / 'tmp'}"]
+        tests = [tour[0], "-m", "pytest", *options, *(f"tests/{name}" for name in SELECTED_TESTS)]
+        subprocess.run(tests, check=True, cwd=ROOT, env=environment | {"PYTHONPATH": ""})
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
@@ -144,6 +139,13 @@ def install(wheel: Path, folder: Path, interpreter: str, *, has_oldest: bool) ->
     lock = ROOT / "requirements" / ("lowest.lock" if has_oldest else "run.lock")
     uv.run(failed, "pip", "sync", "--require-hashes", *python, lock)
     uv.run(failed, "pip", "install", "--no-deps", *python, wheel)
+
+
+def add_test_tools(folder: Path) -> None:
+    """Install what the selected tests need, in the versions of dev.lock."""
+    tools, lock = ROOT / "requirements" / "lowest.in", ROOT / "requirements" / "dev.lock"
+    options = ["--python", folder / "bin" / "python", "-r", tools, "--constraint", lock]
+    Uv().run("the test tools cannot be installed", "pip", "install", *options)
 
 
 def serve_once(program: Path) -> float:

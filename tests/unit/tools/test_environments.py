@@ -41,6 +41,7 @@ def checkout(tmp_path, monkeypatch) -> Path:
         (tmp_path / "requirements" / f"{name}.lock").touch()
     (tmp_path / "requirements" / "dev.lock").write_text("boto3==1\nmypy==2\n", encoding="ascii")
     (tmp_path / "pyproject.toml").write_text("[project]\n[tool]\n", encoding="ascii")
+    (tmp_path / ".python-version").write_text("3.99\n", encoding="ascii")
     (tmp_path / "objstore").mkdir()
     monkeypatch.setattr(environments, "ROOT", tmp_path)
     monkeypatch.setattr(uv_program, "Uv", RecordedUv)
@@ -193,9 +194,25 @@ def test_an_interpreter_without_optimisation_gives_way_to_a_better_one(
     """pyenv builds without a profile by default: every request would cost a tenth to a quarter more."""
     import environments
 
+    monkeypatch.setenv("PATH", "/nowhere")
     monkeypatch.setattr(environments.sysconfig, "get_config_var", {"CONFIG_ARGS": options}.get)
     monkeypatch.setattr(environments.sys, "base_prefix", prefix)
     monkeypatch.setattr(environments, "OF_DISTRIBUTION", "/bin/true")
     assert environments.choose_python() == (sys.executable if is_kept else "/bin/true")
     monkeypatch.setattr(environments, "OF_DISTRIBUTION", "/nowhere/python3")
     assert environments.choose_python() == sys.executable
+
+
+@pytest.mark.parametrize(("script", "is_chosen"), [("echo /opt/python", True), ("exit 127", False)])
+def test_the_version_in_python_version_is_preferred_if_it_runs(
+    monkeypatch, tmp_path, script, is_chosen
+) -> None:
+    """The commands of pyenv exist also for versions that are not selected, and then fail."""
+    import environments
+
+    (tmp_path / ".python-version").write_bytes(b"3.99\r\n")
+    (tmp_path / "python3.99").write_text(f"#!/bin/sh\n{script}\n")
+    (tmp_path / "python3.99").chmod(0o755)
+    monkeypatch.setattr(environments, "ROOT", tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert (environments.choose_python() == "/opt/python") is is_chosen
