@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 from benchmarks.fill import Contents, FillError, fill
 from benchmarks.memory_cap import MemoryCap, evict
 from benchmarks.sdk_servers import cpu_s
+from objstore import machine
 from tests.kit.machines.mixed_cluster import MixedCluster, http_get, node_environment
 from tests.kit.waiting import wait_until
 
@@ -130,16 +131,17 @@ class LargeStore(MixedCluster):
 
     def kill(self, *nodes: int) -> None:
         """Also wait for the nodes' etcd members, which get SIGTERM from the kernel and still use their directories."""
-        handles = []
+        handles = {}
         for node in nodes:
             for pid in process_tree(self.processes[node].pid)[1:]:
                 with suppress(ProcessLookupError):
-                    handles.append(os.pidfd_open(pid))
+                    handles[pid] = machine.exit_descriptor(pid)
         super().kill(*nodes)
-        for handle in handles:
-            select.select([handle], [], [], 10 if self.processes else 0)
-            with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(handle, signal.SIGKILL)
+        for pid, handle in handles.items():
+            has_exited, _, _ = select.select([handle], [], [], 10 if self.processes else 0)
+            if not has_exited:
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
             select.select([handle], [], [], 60)
             os.close(handle)
 

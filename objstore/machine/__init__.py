@@ -4,7 +4,7 @@ No other module imports `fcntl`, `resource` or the like, tests `sys.platform`, o
 lacks. mypy checks that for each of them. The package needs only the standard library. A function that a system cannot provide
 raises `OSError`; `objstore.config.platforms` rejects the settings that would need it.
 
-Linux machines differ too. A Python built against an old C library lacks calls that the kernel has, musl does not emulate
+Linux machines differ too. An old C library lacks calls that the kernel has, musl does not emulate
 preallocation where the filesystem lacks it, and a container may have no /proc. `LACKING` lists what this machine lacks:
 
     missing            fallback
@@ -97,7 +97,7 @@ from objstore.machine.processes import (
     kill_process,
     own_group,
     release_ports,
-    spawn_session,
+    spawn_detached,
 )
 from objstore.machine.selectors import fork_safe_selector, new_selector
 from objstore.machine.signals import (
@@ -238,7 +238,7 @@ __all__ = [
     "set_signal_mask",
     "shared_memory",
     "soft_limits",
-    "spawn_session",
+    "spawn_detached",
     "sync_content",
     "sync_directory",
     "sync_everything",

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path, PosixPath, WindowsPath
 from typing import IO, Final
 
+from objstore.machine import linux_calls
 from objstore.machine.platforms import unsupported
 
 if sys.platform == "win32":
@@ -54,7 +55,10 @@ NO_WAIT: Final[int] = getattr(os, "O_NONBLOCK", 0)
 """The flag of `open_file` that does not wait for the other end of a named pipe."""
 ONLY_DIRECTORY: Final[int] = getattr(os, "O_DIRECTORY", 0)
 ONLY_PATH: Final[int] = getattr(os, "O_PATH", 0)
-READ_AT_ONCE: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
+_PYTHON_HAS_READ_FLAGS: Final = hasattr(os, "RWF_NOWAIT")
+READ_AT_ONCE: Final[int | None] = (
+    linux_calls.RWF_NOWAIT if _PYTHON_HAS_READ_FLAGS or linux_calls.HAS_PREADV2 else None
+)
 """The flag of `read_into` that reads only what is in the page cache."""
 DIRECT: Final[int | None] = getattr(os, "O_DIRECT", None)
 """The flag of `open_file` that bypasses the page cache."""
@@ -83,6 +87,8 @@ def read_into(descriptor: int, buffer: memoryview, offset: int, flags: int = 0) 
     """Fill a buffer from an offset, and return the number of bytes read."""
     if sys.platform == "win32":
         return windows.read_into(descriptor, buffer, offset)
+    if flags and not _PYTHON_HAS_READ_FLAGS:
+        return linux_calls.preadv2(descriptor, buffer, offset, flags)
     return os.preadv(descriptor, (buffer,), offset, flags)
 
 

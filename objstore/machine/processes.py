@@ -12,6 +12,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
 
+from objstore.machine import linux_calls
 from objstore.machine.platforms import C_LIBRARY, is_linux, unsupported
 
 if sys.platform == "win32":
@@ -30,7 +31,7 @@ __all__ = [
     "kill_process",
     "own_group",
     "release_ports",
-    "spawn_session",
+    "spawn_detached",
 ]
 
 
@@ -62,17 +63,17 @@ def after_fork(in_child: Callable[[], None]) -> None:
         os.register_at_fork(after_in_child=in_child)
 
 
-def spawn_session(
+def spawn_detached(
     command: Sequence[str], environment: Mapping[str, str], standard_input: int
 ) -> None:
-    """Start a process without output that may outlive this one. Raises `OSError`."""
+    """Start a process without output that may outlive this one, and that Ctrl-C does not reach. Raises `OSError`."""
     if sys.platform == "win32":
         raise unsupported()
     os.posix_spawn(
         command[0],
         list(command),
         environment,
-        setsid=True,
+        setpgroup=0,  # The builds of conda and uv lack the option `setsid`.
         file_actions=[
             (os.POSIX_SPAWN_DUP2, standard_input, 0),
             *((os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in (1, 2)),
@@ -113,9 +114,9 @@ def kill_group(leader: int) -> None:
 
 def exit_descriptor(pid: int) -> int:
     """Return a descriptor that becomes readable when a process exits. Raises `OSError` before Linux 5.3."""
-    if sys.platform != "linux" or not hasattr(os, "pidfd_open"):
+    if sys.platform != "linux":
         raise unsupported()
-    return os.pidfd_open(pid)
+    return linux_calls.pidfd_open(pid)
 
 
 def has_seccomp() -> bool:

@@ -37,6 +37,8 @@ __all__ = [
     "wait_writable",
 ]
 
+_TCP_NOTSENT_LOWAT: Final = {"linux": 25, "darwin": 0x201}.get(sys.platform)
+"""A Python that was built against an old C library has no name for this option."""
 
 ATOMIC_PIPE_BYTES: Final[int] = getattr(select, "PIPE_BUF", 512)
 """The largest write to a pipe that is not interleaved with those of other processes."""
@@ -119,9 +121,9 @@ def has_hung_up(descriptor: int) -> bool:
 
 def limit_unsent_bytes(connected: socket.socket, size_bytes: int) -> None:
     """Bound the bytes that the kernel queues for a slow peer, without bounding those in flight to a distant one."""
-    if option := getattr(socket, "TCP_NOTSENT_LOWAT", None):
+    if _TCP_NOTSENT_LOWAT is not None:
         with suppress(OSError):
-            connected.setsockopt(socket.IPPROTO_TCP, option, size_bytes)
+            connected.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, size_bytes)
 
 
 def end_tls_input(transport: Any) -> None:

@@ -200,7 +200,7 @@ def _connect(
             listener.listen()
             connection.connect(name)  # it ends when nobody is connected
             # All workers share it, so no `Popen` object may expect it to exit with this process.
-            machine.spawn_session(launch, environment, listener.fileno())
+            machine.spawn_detached(launch, environment, listener.fileno())
 
 
 def _ordered(connection: socket.socket, message: bytes, files: tuple[int, int]) -> int:

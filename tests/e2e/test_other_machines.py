@@ -79,21 +79,30 @@ def test_slow_readers_get_their_own_bytes(changed):
 
 
 OLD_C_LIBRARY = """
-import os
-del os.RWF_NOWAIT, os.memfd_create, os.MFD_CLOEXEC
+import ctypes, os
+for name in ("RWF_NOWAIT", "memfd_create", "MFD_CLOEXEC"):
+    vars(os).pop(name, None)
+
+class Library(ctypes.CDLL):
+    def __getattr__(self, name):
+        if name == "preadv64v2":
+            raise AttributeError(name)
+        return super().__getattr__(name)
+
+ctypes.CDLL = Library
 """
 MAC = """
 import ctypes, errno, mmap, os, select, socket, sys
 lacking = "memfd_create fdatasync posix_fadvise posix_fallocate sched_getaffinity RWF_NOWAIT O_TMPFILE O_DIRECT O_PATH pidfd_open"
 for name in lacking.split():
-    delattr(os, name)
+    vars(os).pop(name, None)
 os.process_cpu_count = os.cpu_count  # as Python 3.13 has it there
 del errno.EUCLEAN, mmap.MADV_HUGEPAGE, socket.TCP_KEEPIDLE, select.epoll
 sys.modules |= dict.fromkeys(("uvloop", "pyeclib"))
 
 class Library(ctypes.CDLL):
     def __getattr__(self, name):
-        if name in ("fallocate", "fallocate64", "inotify_init1", "mallopt"):
+        if name in ("fallocate", "fallocate64", "inotify_init1", "mallopt", "preadv64v2"):
             raise AttributeError(name)
         return super().__getattr__(name)
 

@@ -17,7 +17,7 @@ def test_memory_for_children_needs_no_call_of_its_own(monkeypatch):
     def refuse(*_):
         raise PermissionError
 
-    monkeypatch.setattr(os, "memfd_create", refuse)
+    monkeypatch.setattr(os, "memfd_create", refuse, raising=False)
     descriptor = machine.shared_memory(4096)
     with mmap.mmap(descriptor, 4096) as one, mmap.mmap(descriptor, 4096) as other:
         one[0] = 7

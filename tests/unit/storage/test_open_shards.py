@@ -8,6 +8,7 @@ import os
 
 import pytest
 
+from objstore import machine
 from objstore.model.errors import CorruptShard, DriveUnavailable, ShardMissing
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
@@ -100,14 +101,14 @@ def test_page_cache_read_uses_the_nowait_flag(drive, shard, monkeypatch):
     """The event loop must never wait for a drive."""
     asked = []
 
-    def preadv(descriptor, rooms, offset, flags=0):
+    def read_into(descriptor, buffer, offset, flags=0):
         asked.append(flags)
-        return real(descriptor, rooms, offset, flags)
+        return real(descriptor, buffer, offset, flags)
 
-    real = os.preadv
-    monkeypatch.setattr(os, "preadv", preadv)
+    real = machine.read_into
+    monkeypatch.setattr(machine, "read_into", read_into)
     assert drive.read_cached(shard, start=0, length=1) == PAYLOAD[:1]
-    assert asked == [os.RWF_NOWAIT]
+    assert asked == [machine.READ_AT_ONCE]
 
 
 def test_page_cache_read_is_not_tried_again_on_a_filesystem_without_nowait(

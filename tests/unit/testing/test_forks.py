@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from objstore import machine
 from objstore.testing import forks
 from objstore.testing.server import S3Server, ServerFailed
 from tests.needs import require
@@ -67,7 +68,7 @@ def test_workers_do_not_meet(run_of_workers, tmp_path, monkeypatch):
 def test_a_forked_server_is_a_process_as_any_other(run_of_workers):
     """Tests stop, kill and restart it, and read why it did not start."""
     with S3Server(syncs=False) as server:
-        fork_server = os.pidfd_open(parent_of(server.pid))
+        fork_server = machine.exit_descriptor(parent_of(server.pid))
         server.kill()
         assert server.has_ended
         server.start()
@@ -150,7 +151,7 @@ def test_nothing_is_left_of_a_killed_run(tmp_path):
         stdout=subprocess.PIPE,
     ) as worker:
         server = int(worker.stdout.readline())
-        processes = [os.pidfd_open(pid) for pid in (server, parent_of(server))]
+        processes = [machine.exit_descriptor(pid) for pid in (server, parent_of(server))]
         worker.communicate(b"\n")
     for process in processes:
         assert select.select([process], [], [], DEADLINE_S)[0]
