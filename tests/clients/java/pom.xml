@@ -8,11 +8,12 @@
     <dependency>
       <groupId>software.amazon.awssdk</groupId>
       <artifactId>s3</artifactId>
-      <version>2.42.0</version>
+      <version>2.61.10</version>
     </dependency>
     <dependency>
       <groupId>io.minio</groupId>
       <artifactId>minio</artifactId>
+      <!-- Not the latest release, on purpose: the XML parser of 8.5 rejects unknown elements. -->
       <version>8.5.17</version>
     </dependency>
   </dependencies>
@@ -21,7 +22,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>
