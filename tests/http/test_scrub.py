@@ -324,7 +324,9 @@ def test_a_pass_can_be_paused_resumed_after_a_restart_and_cancelled(store, on_ve
             await client.put(str(number), BODY)
         on_verify.extend([count, count, count, lambda: client.command("pause")])
         await client.command("start")
-        status = await client.until(lambda status: status["state"] == "paused")
+        await client.until(lambda status: status["state"] == "paused")
+        # The pass saves its progress once it has noticed the pause.
+        status = await client.until(lambda status: status["current"]["bytes"] > 2 * len(BODY))
         current = status["current"]
         assert (current["objects"], current["bytes"]) == (6, 3 * len(BODY))
         assert 50 < current["percent"] < 60, "the rows are done, and half of the shards"

@@ -13,12 +13,14 @@ from objstore.metadata.replicas.partition import encode_commands, read_entry
 from objstore.metadata.sqlite.partition_rows import Slice
 from tests.kit.catalogues.commands import CommandKit
 from tests.kit.fakes.router_client import RouterClient, router_with
+from tests.kit.waiting import TIMEOUT_S
 
 
 class Store:
     """A store that records the events posted to it."""
 
     queued = 0
+    replica = "b"
 
     def __init__(self):
         self.events = asyncio.Queue()
@@ -124,7 +126,7 @@ def test_image_rows_reach_the_remote_replica_and_the_sender_learns_if_they_were_
         piece = Slice("gc", b"", [(1, 2, 0, b"record")])
         for sent, is_kept in ((None, True), (piece, False)):
             staging = asyncio.gather(asyncio.to_thread(target.stage, 3, ("a", 1), sent))
-            stage = await store.events.get()
+            stage = await asyncio.wait_for(store.events.get(), TIMEOUT_S)
             assert (stage.partition, stage.copy, stage.piece) == (3, ("a", 1), sent)
             stage.done(is_kept)
             assert await staging == [is_kept]
