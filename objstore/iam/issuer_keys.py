@@ -94,7 +94,7 @@ class _KeyUsage(msgspec.Struct):
 
 class _Key(NamedTuple):
     key_id: str | None
-    algorithms: tuple[str, ...]
+    algorithm: str
     public_key: Any
 
 
@@ -200,9 +200,15 @@ def _usable(key_set: bytes) -> Iterator[_Key]:
             if algorithms and is_for_signatures and "d" not in jwk:
                 key = jwt.PyJWK(jwk, algorithms[0]).key
                 if usage.kty != "RSA" or key.key_size >= _RSA_BITS_MIN:
-                    yield _Key(usage.kid, algorithms, key)
+                    for algorithm in algorithms:
+                        yield _Key(usage.kid, algorithm, _for_verifying(key, algorithm))
         except (ValueError, TypeError, jwt.PyJWTError):
             continue
+
+
+def _for_verifying(public_key: Any, algorithm: str) -> Any:
+    """Return a key in the form that PyJWT wants. Since release 2.16, that is a key that is bound to its algorithm."""
+    return jwt.Key.load(public_key, algorithm) if hasattr(jwt, "Key") else public_key
 
 
 def _verifies(cache: _Cache, token: str, now: Instant) -> bool:
@@ -214,7 +220,7 @@ def _verifies(cache: _Cache, token: str, now: Instant) -> bool:
     for key in cache.keys:
         if key_id in {None, key.key_id}:
             try:
-                verifier.decode(token, key.public_key, key.algorithms)
+                verifier.decode(token, key.public_key, [key.algorithm])
             except jwt.PyJWTError:
                 continue
             return True

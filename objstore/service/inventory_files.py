@@ -6,11 +6,11 @@ A `DataFileWriter` blocks, so its methods run in a thread. It holds one compress
 from __future__ import annotations
 
 import csv
-import gzip
 import hashlib
 import io
 import json
 import re
+import zlib
 from collections.abc import Sequence
 from importlib import import_module
 from typing import Any, Final, Protocol
@@ -25,6 +25,8 @@ from objstore.service.inventory_rows import columns_of
 __all__ = ["DataFileWriter", "manifests", "open_data_file"]
 
 _ROW_GROUP_PAGES: Final = 16
+_GZIP_WINDOW_BITS: Final = 16 + zlib.MAX_WBITS
+"""The 16 selects the header and trailer of gzip."""
 _TYPES: Final = {
     "bool": ("bool", "boolean {}", "boolean"),
     "size": ("int64", "int64 {}", "bigint"),
@@ -65,16 +67,18 @@ class _CsvWriter:
 
     def __init__(self, names: Sequence[str], buffer: io.BytesIO) -> None:
         self._names = names
-        self._file = gzip.GzipFile(fileobj=buffer, mode="wb", compresslevel=6, mtime=0)
+        self._buffer = buffer
+        # Unlike a `GzipFile`, a compressor need not be closed when its job is cancelled.
+        self._compressor = zlib.compressobj(level=6, wbits=_GZIP_WINDOW_BITS)
 
     def write(self, columns: Sequence[list[Any]]) -> None:
         text = io.StringIO()
         rows = zip(*map(_csv_column, self._names, columns), strict=True)
         csv.writer(text, quoting=csv.QUOTE_ALL, lineterminator="\n").writerows(rows)
-        self._file.write(text.getvalue().encode())
+        self._buffer.write(self._compressor.compress(text.getvalue().encode()))
 
     def close(self) -> None:
-        self._file.close()
+        self._buffer.write(self._compressor.flush())
 
 
 class _ArrowWriter:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from html import unescape
 
-import jwt
 import pytest
 from structlog.testing import capture_logs
 
@@ -16,6 +15,7 @@ from tests.http.test_setup_file import allow, apply, policy, setup_of
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.iam import Iam
 from tests.kit.clients.oidc import Federation
+from tests.kit.clients.tokens import sign
 
 GITHUB_SUB = "repo:me@123/site@456:ref:refs/heads/main"
 SOURCE = {"src1": {"endpoint": "https://graph.example/users/ann/getMemberObjects"}}
@@ -218,7 +218,7 @@ def test_a_shared_secret_is_named_even_if_the_issuer_has_no_keys(run, issuer):  
     async def story(web):
         federation = await Federation.create(web, issuer)
         issuer.status = 404
-        answer = await federation.send(jwt.encode({"iss": issuer.url}, "s" * 40, "HS256"))
+        answer = await federation.send(sign({"iss": issuer.url}, "s" * 40, "HS256"))
         assert answer.code == "InvalidIdentityToken"
         assert (await federation.assume()).code == "IDPCommunicationError"
         listed = await rejections(web)

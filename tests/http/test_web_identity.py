@@ -18,6 +18,7 @@ from objstore.iam.issuer_keys import issuer_name
 from objstore.server.gateway.issuer_documents import fetch_document
 from tests.kit.clients.iam import Iam, Session
 from tests.kit.clients.issuer import public_jwk, running_issuer
+from tests.kit.clients.tokens import sign
 
 HOUR_S = 3600
 LISTS = json.dumps(
@@ -126,7 +127,7 @@ def test_other_tokens_are_refused(run, issuer):
         good = issuer.token(web)
         forged = {"iss": issuer.url, "sub": "job", "aud": "store", "exp": now_s + HOUR_S}
         unsigned = jwt.encode(forged, None, algorithm="none", headers={"kid": "first"})
-        shared = jwt.encode(forged, "s" * 32, algorithm="HS256", headers={"kid": "first"})
+        shared = sign(forged, "s" * 32, "HS256", {"kid": "first"})
         expected = {
             issuer.token(web, sub="other"): "AccessDenied",
             issuer.token(web, exp=now_s): "ExpiredTokenException",

@@ -151,8 +151,8 @@ def _shard_lines(loss: ShardLoss) -> Iterator[str]:
             "counting versions and open uploads. They stay listed but unreadable. To keep them, start a lost node with its "
             "disks instead, on another machine if necessary."
         )
-        for node, count in loss.by_node.items():
-            yield f"  {node} holds shards of {about}{counted(count, 'such object')}."
+        for node, objects in loss.by_node.items():
+            yield f"  {node} holds shards of {about}{counted(objects, 'such object')}."
     elif not loss.uncounted_partitions:
         yield f"No object {'in a sample ' * loss.is_estimate}needs the shards of {', '.join(loss.by_node)}."
     if loss.uncounted_partitions:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -158,15 +159,23 @@ class ControlReplica:
     def _run(self, write: Callable[[], None]) -> asyncio.Future[None]:
         """Queue a write. The caller need not wait for it: a failure also sets `failure`."""
         self._pending += 1
-        future = asyncio.get_running_loop().run_in_executor(self._thread, self._transact, write)
-        future.add_done_callback(self._on_done)
-        shielded = asyncio.shield(future)
-        shielded.add_done_callback(_retrieve)
-        return shielded
+        loop = asyncio.get_running_loop()
+        # The caller gets a future of its own. It cannot cancel the write, and `_pending` is up to date when it resumes.
+        outcome: asyncio.Future[None] = loop.create_future()
+        outcome.add_done_callback(_retrieve)
+        future = loop.run_in_executor(self._thread, self._transact, write)
+        future.add_done_callback(partial(self._on_done, outcome))
+        return outcome
 
-    def _on_done(self, future: asyncio.Future[None]) -> None:
+    def _on_done(self, outcome: asyncio.Future[None], future: asyncio.Future[None]) -> None:
         self._pending -= 1
         _retrieve(future)
+        if future.cancelled() or outcome.cancelled():
+            outcome.cancel()
+        elif (error := future.exception()) is not None:
+            outcome.set_exception(error)
+        else:
+            outcome.set_result(None)
 
     def _transact(self, write: Callable[[], None]) -> None:
         if self.failure is not None:

@@ -133,7 +133,9 @@ class SqliteControlStore:
         future = asyncio.get_running_loop().run_in_executor(self._thread, self._transact, change)
         # A callback, so that watches also wake if the caller is cancelled.
         future.add_done_callback(self._wake)
-        return await asyncio.shield(future)
+        # Unlike `await future`, this lets the callback run first even if the thread has already finished.
+        await asyncio.wait([future])
+        return future.result()
 
     def _transact(self, change: Callable[[], int | None]) -> int | None:
         self._check_service()

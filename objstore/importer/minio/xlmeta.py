@@ -123,7 +123,10 @@ def _split(file: Sliceable) -> tuple[list[bytes] | list[msgspec.Raw], int]:
 def _entry(data: bytes | msgspec.Raw) -> Entry[str]:
     try:
         version = _decode_version(data)
-    except UnicodeDecodeError:  # MinIO stores a header as it was sent. Only this version fails.
+    except msgspec.ValidationError:
+        raise
+    except (UnicodeDecodeError, msgspec.DecodeError):  # The class depends on msgspec's release.
+        # MinIO stores a header as it was sent, even if it is not UTF-8. Only this version fails.
         raw = msgspec.msgpack.decode(data, type=_Version[msgspec.Raw]).content
         if raw is None:
             raise

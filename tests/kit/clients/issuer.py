@@ -12,11 +12,11 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl, quote_plus, urlencode, urlsplit
 
-import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from objstore.clock import SystemClock
 from objstore.model.instant import Clock
+from tests.kit.clients.tokens import sign
 
 __all__ = ["HOUR_S", "Issuer", "public_jwk", "running_issuer"]
 
@@ -137,7 +137,7 @@ class Issuer:
         now_s = (self.clock if web is None else web.clock).now() // 1000
         said = {"iss": self.url, "sub": "job", "aud": "store", "exp": now_s + HOUR_S, **claims}
         signer = key or self.keys[kid]
-        return jwt.encode(said, signer, algorithm="ES256", headers={"kid": kid, **(headers or {})})
+        return sign(said, signer, "ES256", {"kid": kid, **(headers or {})})
 
 
 @contextmanager

@@ -7,7 +7,6 @@ import random
 from types import SimpleNamespace
 
 import anyio
-import jwt
 import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
@@ -47,6 +46,7 @@ from objstore.model.objects import Identity, Quota
 from objstore.policy.caller import account_caller
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.writes_in_flight import WritesInFlight
+from tests.kit.clients.tokens import sign
 
 OWNER = CanonicalId("ab" * 32)
 ACCOUNT = account_caller(Identity("root", "AKROOT", OWNER, account_id_of(OWNER)))
@@ -286,7 +286,7 @@ def test_issuers_of_tokens_have_limits_and_accounts(run):
         with pytest.raises(ValidationError):
             await place.do("CreateOpenIDConnectProvider", Url="https://issuer.example", **clients)
         await place.do("CreateOpenIDConnectProvider", Url="https://issuer.example")
-        token = jwt.encode({"iss": "https://issuer.example"}, "s" * 32)
+        token = sign({"iss": "https://issuer.example"}, "s" * 32, "HS256")
         identities = WebIdentities(place.directory, IssuerKeys(None))
         with pytest.raises(InvalidIdentityToken, match="No OpenIDConnect provider"):
             await identities.verify("000000000000", token, Instant(1))

@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from objstore.iam.issuer_keys import IdpCommunicationError, IssuerKeys
 from objstore.model.instant import Instant
+from tests.kit.clients.tokens import sign
 
 ISSUER = "https://issuer.example"
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -25,7 +26,7 @@ def found(jwks_uri, *key_hosts):
 
     keys = IssuerKeys(fetch, key_hosts)
     try:
-        key = anyio.run(keys.has_signed, ISSUER, jwt.encode({}, KEY, "ES256"), Instant(0))
+        key = anyio.run(keys.has_signed, ISSUER, sign({}, KEY, "ES256"), Instant(0))
     except IdpCommunicationError:
         key = None
     return key, asked[1:]

@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from objstore.iam.issuer_keys import IdpCommunicationError, IssuerKeys
 from objstore.model.instant import Instant
+from tests.kit.clients.tokens import sign
 
 URL = "https://issuer.example"
 OLD, NEW = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
@@ -37,7 +38,7 @@ class Issuer:
 
     async def signed(self, key, at_s, algorithm="ES256", **header):
         """Return whether a token is accepted; None where the issuer is needed and unavailable."""
-        token = jwt.encode({}, key, algorithm, header)
+        token = sign({}, key, algorithm, header)
         try:
             return await self.keys.has_signed(URL, token, Instant(at_s * 1000))
         except IdpCommunicationError:

@@ -85,8 +85,9 @@ async def test_requests_share_a_slow_provider_that_does_not_block_the_loop(cloud
 
 
 async def test_a_session_is_renewed_before_it_expires(cloud, environ):
+    """A short session is renewed in its last five minutes."""
     environ(AWS_CONTAINER_CREDENTIALS_FULL_URI=cloud.url)
-    session = SESSION | {"Token": "t", "Expiration": iso_date(SystemClock().now() + 600_000)}
+    session = SESSION | {"Token": "t", "Expiration": iso_date(SystemClock().now() + 240_000)}
     cloud.respond = lambda _: (200, {}, json.dumps(session))
     client = cloud.client(chain=ProviderChain())
     for key in ("first", "second"):

@@ -44,12 +44,6 @@ def refusal(text, *, bucket="box"):
         (b" {}", NOT_JSON, "Policy: line 1, column 1: white space before the first '{'"),
         (b"[]", NOT_JSON, "Policy: the document is not a JSON object"),
         (b'{"Id":"","Id":""}', NOT_JSON, "Policy: the member Id occurs twice in one object"),
-        pytest.param(
-            b'{"a":' + b"[" * 20_000,
-            NOT_JSON,
-            "Policy: the document is nested too deeply",
-            id="deep",
-        ),
         (b'{"\xff":1}', NOT_JSON, "Policy: the text is not UTF-8"),
         (b'{"\\ud800\\u001b":1}', "Unknown field \\ud800\\x1b", "\\ud800\\x1b"),
         (b"{}", "Missing required field Statement", "Statement"),
@@ -164,3 +158,12 @@ def test_identity_policy_has_no_principal_and_may_name_any_service() -> None:
         compile_identity_policy(document())
     with pytest.raises(MalformedPolicy, match="invalid resource"):
         compile_identity_policy(document(Principal=None, Resource="box/*"))
+
+
+@pytest.mark.parametrize("depth", [1500, 9000, 100_000])
+@pytest.mark.parametrize("element", ["Sid", "Principal", "Action", "Condition"])
+def test_a_deeply_nested_element_is_refused(element: str, depth: int) -> None:
+    """Since Python 3.14, the size of the stack decides how deep a document the JSON parser accepts."""
+    text = document({element: "deep"}).replace(b'"deep"', b"[" * depth + b"]" * depth)
+    with pytest.raises(MalformedPolicy):
+        compile_bucket_policy(text, "box")

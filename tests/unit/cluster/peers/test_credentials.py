@@ -59,6 +59,7 @@ def test_etcd_certificates_stay_compatible_during_a_secret_rotation(tmp_path, he
         server_context = ssl.create_default_context(
             ssl.Purpose.CLIENT_AUTH, cadata=authorities.decode("ascii")
         )
+        server_context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # It stands in for etcd.
         server_context.verify_mode = ssl.CERT_REQUIRED
         server_context.load_cert_chain(tmp_path / "chain")
         assert shake_hands(etcd_client_context(one), server_context).version() == "TLSv1.3"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from base64 import b64encode
 
-import jwt
 import msgspec
 import pytest
 
@@ -14,6 +13,7 @@ from objstore.importer.minio.identities import read_identities
 from objstore.importer.minio.settings import server_warnings
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
+from tests.kit.clients.tokens import sign
 from tests.unit.importer.test_iam import policy
 
 pytestmark = pytest.mark.filterwarnings("ignore:The HMAC key")
@@ -39,7 +39,7 @@ def iam_files(records, **settings):
 
 def account(parent, claims=(), signer=SECRET, **more):
     claims = {"parent": parent, "sa-policy": "inherited-policy", **dict(claims)}
-    token = jwt.encode(claims, signer, "HS512")
+    token = sign(claims, signer, "HS512")
     return {
         "credentials": {"secretKey": SECRET, "parentUser": parent, "sessionToken": token, **more}
     }
