@@ -50,7 +50,10 @@ def translate_policy(
     warnings: list[str] = []
     if is_minio:
         document = {"Version": "2012-10-17"}
-        statements, warnings = _for_anonymous(statements)
+        try:
+            statements, warnings = _for_anonymous(statements)
+        except RecursionError as error:
+            raise ItemError("it is not a valid policy: it is nested too deeply") from error
     if is_minio or source != destination:
         statements = [new for old in statements for new in _moved(old, source, destination)]
     if statements != listed(document.get("Statement")):
