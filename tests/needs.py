@@ -226,6 +226,7 @@ NEEDS = {
     "byte-names": feature("file names that are not Unicode"),
     "proc": feature("the metrics of the process"),
     "descriptors": feature("catalog scans in the order of the disk"),
+    "linux-calls": feature("direct calls of the C library of Linux"),
     "fork": feature("forked processes", "darwin"),
     "file-limit": feature("limits on open files", "darwin"),
     "clients": Need(

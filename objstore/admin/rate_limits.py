@@ -163,9 +163,10 @@ class RateLimitsApi:
             held = await directory.load(owner, kind, name)
         if held is None:
             raise ConsoleError(404, "NoSuchEntity", f"There is no {subject.kind} {name}.{hint}")
-        if (limit := change(held.record.rate_limit)) != held.record.rate_limit:
-            await directory.update(owner, kind, held, rate_limit=limit)
         record = held.record
+        if (limit := change(record.rate_limit)) != record.rate_limit:
+            changed = replace(record, rate_limit=limit)
+            await directory.save(owner, kind, changed, held.revision)
         return record.username if isinstance(record, LdapIdentity) else record.name, limit
 
     async def _limit_oidc_user(

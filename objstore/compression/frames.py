@@ -192,9 +192,10 @@ def _decompress(stored: memoryview, size: int, wanted: int) -> bytes:
         return _decompress_with_cramjam(frame, size)[:wanted]
     limits: dict[int, int] = {zstd.DecompressionParameter.window_log_max: _WINDOW_LOG_MAX}
     try:
-        return zstd.ZstdDecompressor(options=limits).decompress(frame, wanted)
+        content: bytes = zstd.ZstdDecompressor(options=limits).decompress(frame, wanted)
     except zstd.ZstdError as error:
         raise UnreadableData("a compressed frame is invalid", cause=str(error)) from None
+    return content
 
 
 def _decompress_with_cramjam(frame: memoryview, size: int) -> bytes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Annotated, Final, Generic, Protocol, TypeVar
+from typing import Annotated, Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 import xxhash
@@ -131,7 +131,9 @@ def _entry(data: bytes | msgspec.Raw) -> Entry[str]:
         if raw is None:
             raise
         user = {name: _text(bytes(value)) for name, value in (raw.user or {}).items()}
-        version = _Version(Entry(**msgspec.structs.asdict(raw) | {"user": user}))
+        fields: dict[str, Any] = msgspec.structs.asdict(raw)
+        fields["user"] = user
+        version = _Version(Entry(**fields))
     if version.legacy is not None:
         raise ItemError(LEGACY)
     entry = version.content or version.marker

@@ -210,10 +210,9 @@ class ReplicaLog:
         image = ready.image
         if image is not None:
             payload = encode_membership(image.membership)
-            row = (partition, 0, "", image.index, image.index, image.epoch, payload)
             hard = self._execute(_SELECT, (partition,)).fetchone()
-            if hard is not None:
-                row = (partition, *hard[:2], image.index, *row[4:])
+            epoch, vote = (0, "") if hard is None else hard[:2]
+            row = (partition, epoch, vote, image.index, image.index, image.epoch, payload)
             self._execute(_PUT, row)
             self._execute(_TRUNCATE, (partition, 0))
         elif ready.truncate_from:

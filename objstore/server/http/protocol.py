@@ -59,7 +59,7 @@ class HttpProtocol(HttpConnection):
 
     # --- bytes in -----------------------------------------------------------------------------------------
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:  # type: ignore[override]  # transports pass only bytes
         """Parse received bytes. Malformed input gets an S3 error document or closes the connection, and never raises."""
         if self._is_deaf:
             self._drop(len(data))

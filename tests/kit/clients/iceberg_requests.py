@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+from collections.abc import Callable
 from typing import Any
 
 from tests.kit.clients.iceberg_schemas import (
@@ -155,7 +156,8 @@ class Requests(Schemas):
         ]
         if self.chance(2 * self.oddness):
             del updates[self.random.randrange(len(updates))]
-        updates += self.pick([list, self.append, self.append, self.table_change])()
+        choices: list[Callable[[], list[Any]]] = [list, self.append, self.append, self.table_change]
+        updates += self.pick(choices)()
         return self.damaged(
             {
                 "requirements": [

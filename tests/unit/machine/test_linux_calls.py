@@ -11,8 +11,12 @@ import sys
 import pytest
 
 from objstore.machine import linux_calls
+from tests.needs import require
 
-pytestmark = pytest.mark.skipif(not linux_calls.HAS_PREADV2, reason="needs Linux with glibc")
+
+@pytest.fixture(autouse=True)
+def _linux():
+    require("linux-calls")
 
 
 def test_a_read_fills_only_its_part_of_a_buffer_and_releases_it(tmp_path):
