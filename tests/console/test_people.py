@@ -15,7 +15,8 @@ def status_of(url):
         with urllib.request.urlopen(url, timeout=60) as answer:
             return answer.status
     except urllib.error.HTTPError as error:
-        return error.code
+        with error:
+            return error.code
 
 
 def test_a_link_works_until_it_is_revoked(go, s3, bucket, page):
