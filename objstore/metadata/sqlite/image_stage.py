@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import apsw
 
+from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.file import BASE_FORMAT, FORMAT
 from objstore.metadata.sqlite.packed_records import PackingPermit, RecordPacker
 from objstore.metadata.sqlite.partition_rows import CopyId, Removal, Slice
@@ -158,10 +159,9 @@ class ImageStage:
     def _change_queues(self, statement: str, *numbers: int) -> bool:
         for table in present(self._connection, QUEUES):
             key = ", ".join(f'"{name}"' for name in table.primary_key)
+            chosen = f"FROM {table.name} WHERE partition=?1 LIMIT {PURGED_ROWS}"
             self._execute(
-                f"{statement.format(table.name)} WHERE ({key}) IN "
-                f"(SELECT {key} FROM {table.name} WHERE partition=?1 LIMIT {PURGED_ROWS})",
-                numbers,
+                f"{statement.format(table.name)} WHERE {sql.is_among(key, chosen)}", numbers
             )
             if self._connection.changes():
                 return True
@@ -224,7 +224,7 @@ class ImageStage:
                     f"DELETE FROM inline WHERE id IN (SELECT inline_id {chosen})", (bucket,)
                 )
             self._execute(
-                f"DELETE FROM {table.name} AS t WHERE shard=?1 AND ({key}) IN (SELECT {key} {chosen})",
+                f"DELETE FROM {table.name} AS t WHERE shard=?1 AND {sql.is_among(key, chosen)}",
                 (bucket,),
             )
             if self._connection.changes():

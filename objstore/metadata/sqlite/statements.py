@@ -12,6 +12,15 @@ from typing import Final
 
 from objstore.metadata.sqlite.packed_records import unpacked
 
+
+def is_among(columns: str, source: str) -> str:
+    """Return the condition that a row is one of a batch. `source` is the query for the batch, from its `FROM` to its `LIMIT`.
+
+    Without the outer query, SQLite 3.55 scans the table instead of looking up each row of the batch.
+    """
+    return f"({columns}) IN (SELECT * FROM (SELECT {columns} {source}))"
+
+
 _RECORD: Final = unpacked("objects")
 """The plain record of a row, in any table that has packed records and the column `key`."""
 _VERSION_FIELDS: Final = (
@@ -233,9 +242,9 @@ REMOVE_FINISHED: Final = (
     "DELETE FROM finished WHERE shard=?1 AND upload_id IN "
     "(SELECT upload_id FROM finished WHERE shard=?1 ORDER BY upload_id LIMIT ?2)"
 )
-FORGET_FINISHED: Final = (
-    "DELETE FROM finished WHERE (shard, upload_id) IN "
-    "(SELECT shard, upload_id FROM finished WHERE partition=? AND at<? ORDER BY at, upload_id LIMIT ?)"
+FORGET_FINISHED: Final = "DELETE FROM finished WHERE " + is_among(
+    "shard, upload_id",
+    "FROM finished WHERE partition=? AND at<? ORDER BY at, upload_id LIMIT ?",
 )
 
 # --- queues

@@ -82,7 +82,7 @@ class SsdStore(CodedCluster):
         """Return the output since the last start became ready, in one line."""
 
         def printed() -> str:
-            return self.log(node)[self._log_starts[node] :].partition(" is ready after ")[2]
+            return self.log(node)[self._log_starts.get(node, 0) :].partition(" is ready after ")[2]
 
         wait_until(lambda: "Root keys" in printed(), self.log_tails)
         return " ".join(printed().split())
