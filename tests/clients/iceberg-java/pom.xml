@@ -8,7 +8,8 @@
     <dependency>
       <groupId>org.apache.iceberg</groupId>
       <artifactId>iceberg-core</artifactId>
-      <version>1.12.0</version>
+      <!-- The release whose rules the catalog follows, as in the compatibility kit and the Spark runtime. -->
+      <version>1.11.0</version>
     </dependency>
   </dependencies>
   <build>

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import sys
+import tempfile
 
 from chdb.session import Session
 
-session = Session()
-for statement in filter(str.strip, sys.argv[1].split(";")):
-    result = session.query(statement, "JSONCompactEachRow")
-rows = [json.loads(line) for line in str(result).splitlines()]
+# A session without a directory drops the catalog's tables when it closes.
+with tempfile.TemporaryDirectory() as folder, Session(folder) as session:
+    for statement in filter(str.strip, sys.argv[1].split(";")):
+        output = str(session.query(statement, "JSONCompactEachRow"))
+rows = [json.loads(line) for line in output.splitlines()]
 assert rows == json.loads(sys.argv[2]), rows

@@ -61,7 +61,7 @@ def main(bucket: str) -> None:
     assert found.num_rows == len(wanted)
     columns = [found[name].to_pylist() for name in ("writer", "commit", "row")]
     assert set(zip(*columns, strict=True)) == wanted
-    assert len(table.history()) == WRITERS * COMMITS + 1
+    assert len(list(table.history())) == WRITERS * COMMITS + 1
     first = DeltaTable(place, version=0, storage_options=options())
     assert first.to_pyarrow_table().num_rows == ROWS
     maintain(place, len(wanted))
