@@ -91,6 +91,8 @@ def imitate() -> None:
     vars(platform).update(system=lambda: "Darwin", libc_ver=lambda: ("", ""))
     vars(fcntl).update(F_FULLFSYNC=_F_FULLFSYNC, F_NOCACHE=_F_NOCACHE, fcntl=_control_file)
     vars(os).update(access=_access, stat=_stat)
+    if hasattr(os, "process_cpu_count"):
+        vars(os).update(process_cpu_count=os.cpu_count)
     _hide_c_functions()
     sys.addaudithook(_refuse_linux_paths)
 
