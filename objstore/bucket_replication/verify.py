@@ -7,7 +7,6 @@ source. Neither depends on the order of the destination's listing, which differs
 from __future__ import annotations
 
 import asyncio
-import os.path
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Annotated, Final, Literal, TypeVar
@@ -20,7 +19,7 @@ from objstore.bucket_replication.writer import is_outage
 from objstore.model.bucket_replication import Replication
 from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
 from objstore.model.instant import Clock, Instant
-from objstore.model.names import ObjectKey, VersionId, is_version_id
+from objstore.model.names import ObjectKey, VersionId, is_version_id, shared_prefix
 from objstore.model.objects import ObjectVersion
 from objstore.model.warehouse import is_reserved
 from objstore.outbound.errors import OutboundError
@@ -196,7 +195,7 @@ class Verification:
         selection = self._selection
         rules = selection.replication.by_destination[selection.destination]
         prefixes = [rule.filter.prefix or "" for rule in rules if rule.deletes]
-        common = os.path.commonprefix(prefixes).encode()  # noqa: RUF071 - keys are not paths
+        common = shared_prefix(prefixes).encode()
         shorter, prefix = sorted((common, selection.prefix), key=len)
         if not prefixes or not prefix.startswith(shorter):
             return False

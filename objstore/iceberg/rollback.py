@@ -9,7 +9,6 @@ and of the IDs of the restores. The position of the check is only in memory, so 
 from __future__ import annotations
 
 import asyncio
-import os
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -42,6 +41,7 @@ from objstore.iceberg.store import CatalogStore
 from objstore.iceberg.tables import read_metadata
 from objstore.model.errors import ObjstoreError
 from objstore.model.features import KEY_RESTORES, TABLE_ROLLBACKS
+from objstore.model.names import shared_prefix
 from objstore.model.snapshots import created_at
 from objstore.service.pitr.records import ROLLBACK_MARK, RestoreRecords, RestoreRun, RestoreState
 from objstore.service.ports import Ids
@@ -233,7 +233,7 @@ class Rollbacks:
     ) -> RestoreRun:
         """Start restoring files outside the table's locations. A dry run stores no record, so the feature level stays."""
         keys = tuple(sorted(lost))
-        prefix = os.path.commonprefix([key.decode() for key in keys])  # noqa: RUF071 - keys are not paths
+        prefix = shared_prefix([key.decode() for key in keys])
         _require_listing(principal, files, prefix, first.snapshot)
         where = (
             self._ids.data(principal.now).hex() + ROLLBACK_MARK + first.rollback,

@@ -8,6 +8,7 @@ sort by creation time and carry the timestamp that the garbage-collection fence 
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from typing import NewType
 
 from objstore.model.instant import Instant
@@ -36,6 +37,7 @@ __all__ = [
     "linked_data_id",
     "make_stamped_id",
     "origin_of",
+    "shared_prefix",
     "stamp_of",
 ]
 
@@ -95,6 +97,15 @@ def is_bucket_name(name: str) -> bool:
 def is_legacy_bucket_name(name: str) -> bool:
     """Return whether an imported bucket can keep this name. MinIO and early S3 permitted capitals and underscores."""
     return name.isascii() and name[:1] != "_" and is_bucket_name(name.lower().replace("_", "a"))
+
+
+def shared_prefix(keys: Collection[str]) -> str:
+    """Return the longest text that all keys start with. It is empty if there are no keys."""
+    first, last = min(keys, default=""), max(keys, default="")
+    for index, (one, other) in enumerate(zip(first, last, strict=False)):
+        if one != other:
+            return first[:index]
+    return first
 
 
 def is_upload_id(text: str) -> bool:
