@@ -36,7 +36,8 @@ def parse_secret_keys(text: str) -> list[bytes]:
         if _HEX_KEY.fullmatch(digits):
             keys.append(bytes.fromhex(digits))
         elif _BASE64_KEY.fullmatch(digits):
-            keys.append(base64.urlsafe_b64decode(digits.rstrip("=") + "="))
+            standard = digits.replace("-", "+").replace("_", "/")
+            keys.append(base64.b64decode(standard.rstrip("=") + "="))
         else:
             raise ValueError(f"line {number} is not a 32-byte key in base64 or hex; {_GENERATE}")
     if not keys:

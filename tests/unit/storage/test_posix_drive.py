@@ -271,7 +271,9 @@ def test_cached_files_are_closed_by_the_maintenance_timer(
         for name in os.listdir("/proc/self/fd"):
             with suppress(OSError):
                 targets.append(os.readlink(f"/proc/self/fd/{name}"))
-        return any(shard.header.shard_id.name in target for target in targets)
+        # Earlier tests use the same shard names, and their drives may still wait for the garbage collector.
+        own = [target for target in targets if target.startswith(f"{tmp_path}/")]
+        return any(shard.header.shard_id.name in target for target in own)
 
     async def story():
         await drive.write([shard])
