@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from objstore.metadata.sqlite.file import HARD_DISK_PAGE_BYTES, open_catalog_reader
+from objstore.model.errors import UnknownFormat
 from objstore.sqlite.file import PAGE_BYTES
 from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.loop_drives import LoopDrives
@@ -36,9 +37,15 @@ class Cluster(MixedCluster):
         with closing(open_catalog_reader(self.directories(node)[0] / "catalog.sqlite")) as reader:
             return reader.execute(statement).get
 
+    def count_objects(self, node):
+        try:
+            return self.query(node, "SELECT count(*) FROM objects")
+        except UnknownFormat:  # The node has created the file, but not yet its tables.
+            return 0
+
     def wait_for_replicas(self):
         def counts():
-            return {self.query(node, "SELECT count(*) FROM objects") for node in self.nodes}
+            return {self.count_objects(node) for node in self.nodes}
 
         wait_until(counts, self.log_tails, accept={len(BODIES)}.__eq__)
 

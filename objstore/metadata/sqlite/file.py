@@ -121,8 +121,9 @@ def open_catalog_reader(
     found = connection.pragma("user_version")
     if not FORMAT.version <= found <= FORMAT.newest:
         connection.close()
-        age = "a newer" if found > FORMAT.version else "an older"
-        raise UnknownFormat(f"the catalog was written by {age} version", version=int(found))
+        # The first format has the number 1, and is set in the transaction that creates the tables.
+        cause = "was written by a newer version" if found else "has no tables yet"
+        raise UnknownFormat(f"the catalog {cause}", version=int(found))
     return connection
 
 

@@ -56,3 +56,10 @@ def test_catalog_in_newer_format_is_rejected(tmp_path):
         open_catalog_writer(path)
     with pytest.raises(UnknownFormat):
         open_catalog_reader(path)
+
+
+def test_catalog_that_is_being_created_is_not_blamed_on_another_version(tmp_path):
+    path = tmp_path / "catalog.sqlite"
+    path.touch()
+    with pytest.raises(UnknownFormat, match="has no tables yet"):
+        open_catalog_reader(path)
