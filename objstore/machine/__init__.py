@@ -84,6 +84,7 @@ from objstore.machine.open_files import (
     duplicate_above,
     separate_descriptors,
 )
+from objstore.machine.page_cache import PageCacheReader
 from objstore.machine.platforms import UNSUPPORTED, is_linux, is_windows, platform_name, unsupported
 from objstore.machine.processes import (
     KILLED,
@@ -159,6 +160,7 @@ __all__ = [
     "Channel",
     "ConcretePath",
     "MountMonitor",
+    "PageCacheReader",
     "ThreadPool",
     "after_fork",
     "all_limits",

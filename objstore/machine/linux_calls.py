@@ -10,7 +10,7 @@ import os
 import sys
 from typing import Final
 
-__all__ = ["HAS_PREADV2", "RWF_NOWAIT", "pidfd_open", "preadv2"]
+__all__ = ["HAS_PREADV2", "RWF_NOWAIT", "Vector", "pidfd_open", "preadv2"]
 
 RWF_NOWAIT: Final = 8
 _PIDFD_OPEN: Final = 434
@@ -20,7 +20,7 @@ _LIBRARY: Final = ctypes.CDLL("ucrtbase" if sys.platform == "win32" else None, u
 HAS_PREADV2: Final[bool] = sys.platform == "linux" and hasattr(_LIBRARY, "preadv64v2")
 
 
-class _Vector(ctypes.Structure):
+class Vector(ctypes.Structure):
     """C's `struct iovec`."""
 
     _fields_ = (("base", ctypes.c_void_p), ("size", ctypes.c_size_t))
@@ -30,7 +30,7 @@ if HAS_PREADV2:
     _LIBRARY.preadv64v2.restype = ctypes.c_ssize_t
     _LIBRARY.preadv64v2.argtypes = (
         ctypes.c_int,
-        ctypes.POINTER(_Vector),
+        ctypes.POINTER(Vector),
         ctypes.c_int,
         ctypes.c_int64,
         ctypes.c_int,
@@ -41,7 +41,7 @@ def preadv2(descriptor: int, buffer: memoryview, offset: int, flags: int) -> int
     """Fill a buffer like `os.preadv` with flags. Raises `OSError`."""
     if not buffer.nbytes:
         return 0
-    vector = _Vector(ctypes.addressof(ctypes.c_char.from_buffer(buffer)), buffer.nbytes)
+    vector = Vector(ctypes.addressof(ctypes.c_char.from_buffer(buffer)), buffer.nbytes)
     return _checked(_LIBRARY.preadv64v2(descriptor, vector, 1, offset, flags))
 
 

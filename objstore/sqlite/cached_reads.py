@@ -1,6 +1,6 @@
 """A SQLite VFS that reads only from the page cache, so that a query fails with `WouldBlock` instead of waiting for the drive.
 
-It costs about a microsecond for each page that SQLite's own cache lacks. APSW holds the GIL while a Python VFS opens, locks or
+It costs about 2 microseconds for each page that SQLite's own cache lacks. APSW holds the GIL while a Python VFS opens, locks or
 closes a file. That is safe on the local filesystems that have `RWF_NOWAIT`, because those calls need no I/O for a file that is
 already open. On FUSE or NFS they can hang, so no connection that may wait uses a Python VFS.
 """
@@ -15,7 +15,7 @@ from typing import Any, Final
 import apsw
 
 from objstore import machine
-from objstore.machine import read_into
+from objstore.machine import PageCacheReader, read_into
 from objstore.sqlite.overlay import is_view
 from objstore.sqlite.python_vfs import PythonVfs
 
@@ -61,17 +61,13 @@ class _File(apsw.VFSFile):
         super().__init__("", name, flags)
         self._vfs = vfs
         self._descriptor = descriptor
-        self._buffer = memoryview(b"")
+        self._page_cache = PageCacheReader()
 
     def xRead(self, amount: int, offset: int) -> Any:  # noqa: N802 - SQLite's name
-        buffer = self._buffer
-        if len(buffer) != amount:
-            buffer = self._buffer = memoryview(bytearray(amount))
-        try:
-            if read_into(self._descriptor, buffer, offset, _AT_ONCE) == amount:
-                return buffer
-        except OSError:
-            pass  # If it is an I/O error, the read that waits reports it.
+        data = self._page_cache.read(self._descriptor, amount, offset)
+        if data is not None:
+            return data
+        # After an I/O error, the read that waits reports it.
         if self._vfs.file is None:
             return machine.read_at(self._descriptor, amount, offset)
         raise WouldBlock(self._vfs.file)

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from objstore import machine
+from objstore.machine import page_cache
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.shared_reader import ACCESS, Borrower
 from objstore.sqlite import cached_reads
@@ -31,6 +32,8 @@ class ColdCache:
         """Chooses the calls that wait for `release`."""
         self._released = threading.Event()
         self._lock = threading.Lock()
+        monkeypatch.setattr(page_cache, "_PREADV2", None)
+        monkeypatch.setattr(page_cache, "read_into", self._read_into)
         monkeypatch.setattr(cached_reads, "read_into", self._read_into)
         monkeypatch.setattr(cached_reads, "_AT_ONCE", 1)
         for name, place in (("find", 2), ("scan_current", 1)):
