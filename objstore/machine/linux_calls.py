@@ -1,4 +1,4 @@
-"""Calls of Linux that `os` lacks when Python was built against an old C library, as the builds of conda and uv are.
+"""Calls of Linux that `os` lacks when Python was built against an old C library, as those of conda-forge are.
 
 The C library that is loaded at run time usually has them, so this module calls it directly.
 """

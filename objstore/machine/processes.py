@@ -73,7 +73,7 @@ def spawn_detached(
         command[0],
         list(command),
         environment,
-        setpgroup=0,  # The builds of conda and uv lack the option `setsid`.
+        setpgroup=0,  # The builds of conda-forge lack the option `setsid`.
         file_actions=[
             (os.POSIX_SPAWN_DUP2, standard_input, 0),
             *((os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in (1, 2)),

@@ -1,4 +1,4 @@
-"""The calls that replace those which conda's and uv's builds of Python lack."""
+"""The calls that replace those which conda-forge's builds of Python lack."""
 
 from __future__ import annotations
 
