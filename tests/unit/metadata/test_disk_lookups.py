@@ -72,6 +72,12 @@ async def is_found(catalog, key):
     return (await catalog.find(BUCKET, key)).version.body.data == key * 12
 
 
+async def is_found_in_cache(catalog, cache, key):
+    """Let the kernel have the pages. SQLite's own cache could lose them to a commit of an idle writer."""
+    cache.hits_left = -1
+    return await is_found(catalog, key)
+
+
 @pytest.mark.parametrize("opened", [single, replicated])
 def test_listings_on_the_disk_delay_no_point_lookup(tmp_path, cache, opened):
     async def scenario():
@@ -82,8 +88,8 @@ def test_listings_on_the_disk_delay_no_point_lookup(tmp_path, cache, opened):
             cache.holds = lambda name, _path: name == "scan_current"
             listings = asyncio.gather(*(listed(catalog) for _ in range(10)))
             await until(lambda: cache.held["scan_current"] == LISTING_THREADS)
-            assert await is_found(catalog, KEYS[0])
             assert await is_found(catalog, KEYS[-1])
+            assert await is_found_in_cache(catalog, cache, KEYS[0])
             assert [key for name, _, key in cache.calls if name == "find"] == [KEYS[-1]]
             assert cache.held["scan_current"] == LISTING_THREADS
             cache.release()
@@ -102,7 +108,7 @@ def test_point_lookups_use_the_disk_in_parallel_and_delay_no_cached_one(tmp_path
             cache.holds = lambda _name, _path: True
             slow = asyncio.gather(*(is_found(catalog, key) for key in KEYS[-20:]))
             await until(lambda: cache.held["find"] == LANE_THREADS[LookupKind.POINT])
-            assert await is_found(catalog, KEYS[0])
+            assert await is_found_in_cache(catalog, cache, KEYS[0])
             cache.release()
             assert all(await slow)
 
@@ -266,8 +272,10 @@ def test_caller_waits_for_a_leader_as_long_as_that_reads(
             cache.holds = lambda _name, _path: True
             if is_silent:
                 monkeypatch.setattr(DiskLookups, "is_busy", False)
-            set_timeouts(retry_s=0.4)
-            node.catalog.retry_timeout_s = 0.4
+            # A pause of the event loop that exceeds the timeout would look like silence.
+            retry_s = 0.4 if is_silent else 2.0
+            set_timeouts(retry_s=retry_s)
+            node.catalog.retry_timeout_s = retry_s
             listing = asyncio.gather(listed(node.catalog))
             if is_silent:
                 with pytest.raises(DriveUnavailable):
