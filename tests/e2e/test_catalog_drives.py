@@ -95,7 +95,7 @@ def test_three_drives_hold_every_replica_and_commands_find_them(folder):
         store.begin()
         data, ssds = store.directories(0), store.ssds[0]
         store.wait_until_led_by(*ssds)
-        assert len(store.leaders()) == 3
+        wait_until(store.leaders, store.log_tails, accept=lambda leaders: len(leaders) == 3)
         assert (
             "3 of 3 replicas on 3 catalog drives; requests survive the loss of 1 catalog drive,"
             in store.banner()

@@ -10,6 +10,7 @@ import pytest
 
 from objstore.metadata.disk_lookups import LANE_THREADS
 from objstore.metadata.sqlite.shared_reader import LookupKind
+from objstore.model.drive_roles import is_catalog_drive
 from tests.http.conftest import open_web
 from tests.kit.catalogues.hashed_keys import hashed
 from tests.kit.fakes.cold_cache import ColdCache
@@ -40,6 +41,11 @@ async def read(web, keys=KEYS):
 
 async def count_listed(web):
     return int((await web.ask("GET", "/box", [("list-type", "2")])).element("KeyCount"))
+
+
+def is_led_by_catalog_drives(web):
+    found = web.node.replica_statistics()
+    return sum(n for drive, n in found.leads.items() if is_catalog_drive(drive)) == found.partitions
 
 
 @pytest.mark.parametrize("count", [1, 2, 4])
@@ -77,6 +83,7 @@ def test_replicas_on_the_fastest_drives_share_the_lookups(
     async def story():
         async with open_web(*(tmp_path / f"disk{n}" for n in range(4)), catalog_dirs=ssds) as web:
             await fill(web)
+            await until(lambda: not ssds or is_led_by_catalog_drives(web))
             cache.empty()
             await until(lambda: is_shared(web))
 

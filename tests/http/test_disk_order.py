@@ -18,6 +18,7 @@ from objstore.model.names import origin_of
 from objstore.storage.shard_directory import ShardDirectory
 from tests.http.conftest import open_web
 from tests.kit.catalogues.hashed_keys import hashed
+from tests.kit.clients.scrub import ScrubClient
 from tests.needs import require
 
 COUNT = 60
@@ -45,6 +46,7 @@ def test_a_sweep_that_reads_pages_removes_only_orphans(tmp_path, monkeypatch, co
         async with open_web(*directories) as web:
             await web.ask("PUT", "/box")
             await fill(web)
+            await ScrubClient(web).replicated(directories)
         for path in tmp_path.glob("*/catalog.sqlite"):
             with closing(apsw.Connection(str(path))) as connection:
                 connection.execute("DELETE FROM objects WHERE key=?", (hashed(7),))

@@ -21,6 +21,7 @@ from objstore.metadata.state_machine.commands import OpenShard, SetVersioning
 from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import register_replica_writer
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import CorruptRecord
 from objstore.model.objects import Versioning
 from objstore.rpc.shared_page import PageReader, SharedPage
@@ -57,6 +58,7 @@ def run(tmp_path, monkeypatch, set_timeouts):
             await asyncio.gather(*(catalog.submit(BUCKET, k, kit.put(k, b"0")) for k in KEYS))
             side = SimpleNamespace(group=group, kit=kit, cache=cache, catalog=catalog)
             side.partition = partition_of(BUCKET.bucket_id, 1, b"")
+            await until(lambda: has_preferred_leader(group, side.partition))
             side.leader = group.keeper.at(side.partition)
             await until(lambda: has_caught_up(side))
             if in_worker:
@@ -70,6 +72,12 @@ def run(tmp_path, monkeypatch, set_timeouts):
         play(scenario, in_worker, names)
     )
     cache.release()
+
+
+def has_preferred_leader(group, partition):
+    """A catalog drive that starts slowly leaves the leadership to a data drive at first."""
+    preferred = [*filter(is_catalog_drive, group.names)] or group.names
+    return group.keeper.is_serving(partition) and group.keeper.at(partition).replica in preferred
 
 
 def has_caught_up(side):
