@@ -103,16 +103,20 @@ class NodeReplicas(ReplicaStores):
         decide = partial(local_metadata_ring, self._control, node=self._node, drives=drives)
         rings = await read_rings(self._control, METADATA_RINGS) if self._keeps_ring else {}
         rings = rings or await publish_ring(self._control, METADATA_RINGS, decide)
+        twins = await read_twins(self._control)
         self._ring = rings[max(rings)]
         # A marked drive may return, so it keeps its vote until another replica has taken over.
-        self.coordinator.away = frozenset(
-            map(ReplicaId, (*self._unlisted, *marks, *await read_twins(self._control)))
-        )
+        self.coordinator.away = frozenset(map(ReplicaId, (*self._unlisted, *marks, *twins)))
         self.coordinator.want(_replicas(self._ring))
         has_others = len(self._ring.members) > len(drives)
         self.stamp = self._clock if has_others else None
         for store in self.coordinator.stores:
             store.stamp_by(self.stamp)
+
+    def is_balanced_for(self, ring_version: int) -> bool:
+        """Return whether all partitions have the replicas of this version of the metadata ring, or of a later one."""
+        is_applied = self._ring is not None and self._ring.version >= ring_version
+        return is_applied and not self.coordinator.unaligned()
 
     @property
     def sole_drive(self) -> DriveId | None:

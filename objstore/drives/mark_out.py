@@ -56,10 +56,13 @@ class DriveMarkOutJob(Job):
         inventory: DriveInventory,
         drives: Drives,
         clock: Clock,
-        is_catalog_balanced: Callable[[], bool],
+        is_catalog_balanced: Callable[[int], bool],
         place_catalog: Callable[[Marks], Awaitable[None]] | None = None,
     ) -> None:
-        """`place_catalog` publishes the metadata ring of a standalone server. In a cluster, the coordinator does that."""
+        """`is_catalog_balanced` takes a version of the metadata ring, because a ring is stored before the catalog applies it.
+
+        `place_catalog` publishes the metadata ring of a standalone server. In a cluster, the coordinator does that.
+        """
         super().__init__()
         self.interval_s = min(5.0, max(0.2, inventory.catalog_after_s / 4))
         self.inventory = inventory
@@ -147,7 +150,7 @@ class DriveMarkOutJob(Job):
             return replace(
                 absence, obstacle="the other drives are too few for its catalog replicas"
             )
-        if not self._is_catalog_balanced():
+        if not self._is_catalog_balanced(catalog.version):
             return replace(absence, obstacle="")
         await cancel_rebuild(self._control, drive.slot)
         _log.info("drive_emptied", directory=drive.name, drive=drive.drive_id)

@@ -99,6 +99,11 @@ class CoordinatorDriver:
         core = self._current_core()
         return core is not None and core.is_balanced
 
+    def is_balanced_for(self, ring_version: int) -> bool:
+        """Like `is_balanced`, but False until this node has received this version of the metadata ring, or a later one."""
+        core = self._current_core()
+        return core is not None and core.layout.ring_version >= ring_version and core.is_balanced
+
     def record_report(self, report: NodeReport) -> dict[PartitionId, ReplicaId]:
         """Record a node's status report, and return the leadership transfers that the node must prepare.
 

@@ -190,7 +190,7 @@ class ClusterBackend(Backend):
         check.register(peers.router)
         _add_offline_notice(path.readiness, self.inventory)
         self.drive_mark_out = DriveMarkOutJob(
-            self.inventory, self.drives, self.clock, self.is_catalog_balanced
+            self.inventory, self.drives, self.clock, self.node.coordination.driver.is_balanced_for
         )
         self.diagnosis.store_checks |= {
             "the rebalance": self.changes.problems,

@@ -208,7 +208,7 @@ async def open_multidrive(
         writes=WritesInFlight(ask_others=None),
     )
     backend.drive_mark_out = DriveMarkOutJob(
-        inventory, backend.drives, process.clock, backend.is_catalog_balanced, place_catalog
+        inventory, backend.drives, process.clock, replicas.is_balanced_for, place_catalog
     )
     add_health_checks(process.readiness, backend, backend.availability)
     return backend
