@@ -286,7 +286,7 @@ def _report_faults(made: Backup, lost_step: str) -> int:
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
     _report("warning: failed cleanups", made.cleanup_warnings, _CLEANUP_STEP)
     return max(
-        _report("warnings", list(map(with_store, made.warnings))),
+        _report("warnings", list(map(with_store, made.warnings)), made.absence_step),
         _report(
             "unreadable objects that were left out of the backup",
             made.manifest.unreadable,

@@ -63,16 +63,18 @@ def reach_directories(
 
 
 @contextmanager
-def reach_store(volumes: Sequence[Path]) -> Iterator[tuple[tuple[Path, ...], tuple[Path, ...]]]:
+def reach_store(
+    volumes: Sequence[Path], catalog_dirs: Sequence[Path] = ()
+) -> Iterator[tuple[tuple[Path, ...], tuple[Path, ...]]]:
     """Yield the data directories and the catalog directories of a store, of which some may hang.
 
-    `volumes` may include catalog directories. The others are found through the store marks. Raises `StartupError` if it has
-    nothing else.
+    `volumes` may include catalog directories too. Those that neither list has are found through the store marks. Raises
+    `StartupError` if there is no data directory.
     """
     from objstore.drives.catalog_paths import with_catalog_drives  # noqa: PLC0415 - keeps --help fast
 
-    with reach_directories(volumes, tolerates_hung=True) as given:
-        data, catalog = with_catalog_drives(given)
+    with reach_directories([*volumes, *catalog_dirs], tolerates_hung=True) as given:
+        data, catalog = with_catalog_drives(given, catalog_dirs)
         if catalog and not data:
             raise StartupError(
                 f"{catalog[0]} is a catalog drive",

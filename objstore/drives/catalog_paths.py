@@ -17,14 +17,19 @@ __all__ = ["all_directories", "log_unlisted_catalog_drives", "with_catalog_drive
 _log = structlog.get_logger("objstore.drives")
 
 
-def with_catalog_drives(directories: Sequence[Path]) -> tuple[tuple[Path, ...], tuple[Path, ...]]:
+def with_catalog_drives(
+    directories: Sequence[Path], declared: Sequence[Path] = ()
+) -> tuple[tuple[Path, ...], tuple[Path, ...]]:
     """Return the data directories and the catalog directories, including those that the store marks name. Blocks.
 
     A recorded path is added if it holds a catalog drive of the store, or hangs. A copy of the store names the
     catalog drives of the original, so only the marks of directories that are in their recorded places are followed.
+
+    `declared` has the directories that are configured as catalog directories. Nothing else shows the role of a new, empty one.
     """
     labels = read_labels(directories)
     recorded = {path for one in labels.values() for path in one.mark.catalog_directories}
+    recorded.update(str(at.absolute()) for at in declared)
 
     def is_catalog(at: Path) -> bool:
         return (

@@ -28,6 +28,7 @@ from objstore.integrity.store_reader import (
     Losses,
     StoreLayout,
     catalog_walks,
+    is_blank,
     read_layout,
     why_no_layout,
 )
@@ -39,7 +40,7 @@ from objstore.metadata.replicas.comparison import (
 )
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
-from objstore.model.drive_roles import is_catalog_drive
+from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, is_catalog_drive
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
@@ -62,6 +63,7 @@ _MOVE_STEP: Final = (
     "catalog replicas are missing or joining while they move, as after a drive was added, retired or replaced. "
     "Let the server run until `objstore-node status` no longer shows the job `catalog-rebalance`, and check again."
 )
+_BLANK: Final = "no data found: the directory is empty or not mounted"
 _UNFINISHED: Final = (
     "the structure of {} was not fully verified, because the server wrote too much meanwhile. "
     "Run the check while there are fewer writes"
@@ -98,6 +100,8 @@ class StoreCheck:
     """The steps that did not run to their end."""
     unwritten: int = 0
     """Shards that no drive has accepted yet. The repair queue has them."""
+    absence_step: str = ""
+    """The next step if drives of the store were not found."""
 
     @property
     def is_whole(self) -> bool:
@@ -139,6 +143,8 @@ class StoreCheck:
         yield from self._next_steps()
 
     def _next_steps(self) -> Iterator[str]:
+        if self.absence_step:
+            yield f"Next step: {self.absence_step}"
         if (
             self.unreadable
             or self.database_problems
@@ -192,6 +198,8 @@ def _check(directories: Sequence[Path]) -> StoreCheck:
     result.key_problems = inspect_store_key(layout.control_file, present).problems
     result.key_problems += inspect_root_keys(layout.control_file, present)
     result.directories += _not_named(layout, directories, by_slot.keys())
+    if any(layout.other_directories(by_slot, role) for role in (DATA_ROLE, CATALOG_ROLE)):
+        result.absence_step = layout.step_for_absent_drives(files)
     compared = compare_replicas(_homes(layout.metadata, readings), readings)
     for partition, agreement, text in sorted(compared, key=lambda one: -_SEVERITY.index(one[1])):
         result.partitions[agreement] += 1
@@ -247,7 +255,7 @@ def _record(layout: StoreLayout, directory: Path) -> DriveRecord:
         raise DriveUnavailable(problem)
     identity = read_identity(directory)
     if identity is None:
-        raise DriveUnavailable("no data found: the directory is empty or not mounted")
+        raise DriveUnavailable(_BLANK)
     record = layout.records.get(identity.drive_id)
     if record is None:
         raise DriveUnavailable("its drive does not belong to the store", drive=identity.drive_id)
@@ -266,10 +274,10 @@ def _not_named(
         path, slot = Path(record.path), slot_of(record)
         if slot in members - found and path.absolute() not in named:
             # A catalog drive that is mounted at its last path is found without being listed.
-            hint = ", or is not mounted" if is_catalog_drive(slot) else ""
-            yield CheckedDirectory(
-                directory=path, problem=f"belongs to the store but was not listed{hint}"
-            )
+            problem = "belongs to the store but was not listed"
+            if is_catalog_drive(slot):
+                problem = _BLANK if is_blank(path) else f"{problem}, or is not mounted"
+            yield CheckedDirectory(directory=path, problem=problem)
 
 
 def _homes(

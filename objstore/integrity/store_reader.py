@@ -28,7 +28,12 @@ from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import require_readable
 from objstore.drives.labels import of_main_store
-from objstore.integrity.remedies import version_name
+from objstore.integrity.remedies import (
+    NO_CATALOG_STEP,
+    NO_MAJORITY_STEP,
+    REPLACE_STEP,
+    version_name,
+)
 from objstore.integrity.scrub.findings import SUPERSEDED, UNRECOVERABLE, decode_findings, history_of
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.unapplied import read_unapplied
@@ -39,7 +44,7 @@ from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_refe
 from objstore.metadata.sqlite.row_scan import scan_partition
 from objstore.metadata.sqlite.superseded import DamageHistory, snapshots_of
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, is_catalog_drive
-from objstore.model.errors import Corrupt, ObjstoreError
+from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.model.names import BucketId, DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.model.startup import StartupError
@@ -49,7 +54,8 @@ from objstore.service.registry import read_buckets
 from objstore.sqlite.file import OBSTACLES
 from objstore.sqlite.long_read import LongReadStopped
 from objstore.sqlite.prefetch import prefetching_vfs
-from objstore.survey import HANGS, hangs
+from objstore.storage.layout import read_identity
+from objstore.survey import HANGS, hangs, reachable
 
 __all__ = [
     "CatalogWalk",
@@ -57,6 +63,7 @@ __all__ = [
     "StoreLayout",
     "catalog_walks",
     "find_losses",
+    "is_blank",
     "object_name",
     "read_layout",
     "why_no_layout",
@@ -95,6 +102,12 @@ class StoreLayout:
     def lacks_majority(self, drives: Collection[DriveId]) -> bool:
         ring = self.metadata
         return ring is not None and 2 * min(self.replica_counts(drives)) <= ring.width
+
+    def step_for_absent_drives(self, found: Collection[DriveId]) -> str:
+        """Return the next step for an operator whose store has more drives than these."""
+        if 0 in self.replica_counts(found):
+            return NO_CATALOG_STEP
+        return NO_MAJORITY_STEP if self.lacks_majority(found) else REPLACE_STEP
 
     def other_directories(
         self, slots: Collection[DriveId], role: DriveRole = DATA_ROLE
@@ -136,6 +149,14 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
     if found is None and obstacles:
         raise StartupError(*obstacles)
     return found
+
+
+def is_blank(directory: Path) -> bool:
+    """Return whether a directory exists and is empty, like a new filesystem or a mount point. Blocks for a limited time."""
+    try:
+        return bool(reachable([directory])) and directory.is_dir() and not read_identity(directory)
+    except (DriveUnavailable, OSError):
+        return False
 
 
 def why_no_layout(directory: Path) -> str:

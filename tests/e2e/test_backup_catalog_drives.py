@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.kit.machines.coded_cluster import BUCKET
 from tests.kit.machines.mixed_cluster import CURRENT
 from tests.kit.machines.ssd_store import SsdStore
 from tests.kit.s3_twin.arena import quick_directory
@@ -173,3 +174,58 @@ def test_a_store_that_lost_half_of_its_data_drives_is_salvaged(folder):
         assert len(store.bodies) >= 3
         store.write("restored")
         store.verify()
+
+
+def replace_with_blank(directory):
+    shutil.rmtree(directory)
+    (directory / "lost+found").mkdir(parents=True)
+
+
+@pytest.mark.parametrize("role", ["data", "catalog"])
+def test_a_blank_replacement_is_reported_as_empty(folder, role):
+    with SsdStore(folder, drives=4, ssds=[1]) as store:
+        store.begin()
+        store.stop(0)
+        data = store.directories(0)
+        blank = store.ssd() if role == "catalog" else data[-1]
+        replace_with_blank(blank)
+        checked = run(store, "check", *data)
+        assert f"{blank}: no data found: the directory is empty" in checked.stdout
+        saved = run(store, "backup", *data, "--to", folder / "backups")
+        assert f"{blank} belongs to the store and cannot be read (it is empty" in saved.stderr
+        for done in (checked, saved):
+            assert done.returncode == 1
+            assert "To replace a lost drive, start the server" in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    ("drives", "ssds", "step"),
+    [(1, 1, "restore an earlier backup"), (4, 2, "--without-majority")],
+)
+def test_blank_drives_are_not_offered_in_place_of_most_replicas(folder, drives, ssds, step):
+    with SsdStore(folder, drives=drives, ssds=[ssds]) as store:
+        store.begin()
+        store.stop(0)
+        for ssd in store.ssds[0]:
+            replace_with_blank(ssd)
+        checked = run(store, "check", *store.directories(0))
+        assert (checked.returncode, step in checked.stdout) == (1, True), checked.stdout
+        assert "start the server" not in checked.stdout
+        saved = run(store, "backup", *store.directories(0), "--to", folder / "backups")
+        assert (saved.returncode, step in saved.stderr) == (2, True), saved.stderr
+        assert f"{store.ssd()}: it is empty" in saved.stderr
+
+
+def test_a_blank_replacement_at_a_new_path_does_not_stop_admin_commands(folder):
+    with SsdStore(folder, drives=4, ssds=[1]) as store:
+        store.begin()
+        store.stop(0)
+        shutil.rmtree(store.ssd())
+        (blank := folder / "blank").mkdir()
+        config = folder / "objstore.toml"
+        data = json.dumps(list(map(str, store.directories(0))))
+        address = store.url(0).removeprefix("http://")
+        config.write_text(f'dirs = {data}\ncatalog_dirs = ["{blank}"]\naddress = "{address}"\n')
+        done = run(store, "bucket", "list", "--config", config)
+        assert (done.returncode, BUCKET in done.stdout) == (0, True), done.stderr
+        assert not any(blank.iterdir())

@@ -131,7 +131,7 @@ async def administration(
             return
     _require_store(settings)
     _require_free(settings, served_at)
-    with reach_store(settings.storage.all_dirs) as (data, catalog):
+    with reach_store(settings.storage.dirs, settings.storage.catalog_dirs) as (data, catalog):
         storage = replace(settings.storage, dirs=data, catalog_dirs=catalog)
         stopped = replace(settings, storage=storage)
         async with _open_stopped(stopped, is_reading=is_reading) as client:

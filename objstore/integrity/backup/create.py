@@ -42,11 +42,13 @@ from objstore.integrity.backup.manifest import (
 from objstore.integrity.backup.rotation import next_rotation
 from objstore.integrity.backup.shards import ShardSaver
 from objstore.integrity.database_check import DatabaseCheck, check_databases
+from objstore.integrity.remedies import REPLACE_STEP
 from objstore.integrity.store_reader import (
     Losses,
     StoreLayout,
     catalog_walks,
     find_losses,
+    is_blank,
     read_layout,
     why_no_layout,
 )
@@ -63,6 +65,8 @@ from objstore.survey import responding
 
 __all__ = ["create_backup"]
 
+_BLANK: Final = "it is empty, missing or not mounted"
+_IF_ALL_LOST: Final = "If the missing drives are lost for good, restore an earlier backup"
 _NOT_FOUND: Final = "this catalog drive was not listed or found"
 
 
@@ -70,7 +74,7 @@ class _Sources(NamedTuple):
     store: str
     drives: dict[SavedDrive, Path]
     unusable: dict[str, str]
-    """Why a named directory cannot be saved, by absolute path."""
+    """Why a directory cannot be saved, by absolute path."""
     layout: StoreLayout
     """As it was when the backup began."""
     needs_majority: bool
@@ -142,7 +146,7 @@ def _sources(layout: StoreLayout, directories: Sequence[Path], *, needs_majority
             unusable[str(directory.absolute())] = str(error)
             continue
         if identity is None:
-            unusable[str(directory.absolute())] = "it is empty, missing or not mounted"
+            unusable[str(directory.absolute())] = _BLANK
             continue
         record = layout.records.get(identity.drive_id)
         if record is None:
@@ -166,6 +170,9 @@ def _sources(layout: StoreLayout, directories: Sequence[Path], *, needs_majority
             *(f"{path}: {cause}" for path, cause in unusable.items()),
             next_step="list the directories of a store, not those of a backup",
         )
+    # A catalog drive need not be listed, so its empty directory counts as listed too.
+    absent = layout.other_directories({drive.slot for drive in drives}, CATALOG_ROLE)
+    unusable |= {path: _BLANK for path in absent if path not in unusable and is_blank(Path(path))}
     return _Sources(store, drives, unusable, layout, needs_majority)
 
 
@@ -219,7 +226,17 @@ def _take(
         unverified_shards=saver.unverified,
         rotation_end=saver.rotation.end,
     )
-    return Backup(part, manifest, copied_bytes, tuple(warnings), tuple(damaged))
+    step = _absence_step(layout, sources)
+    return Backup(part, manifest, copied_bytes, tuple(warnings), tuple(damaged), absence_step=step)
+
+
+def _absence_step(layout: StoreLayout, sources: _Sources) -> str:
+    slots = {drive.slot for drive in sources.drives}
+    if not any(layout.other_directories(slots, role) for role in (DATA_ROLE, CATALOG_ROLE)):
+        return ""
+    found = {drive.drive_id for drive in sources.drives}
+    # Without a majority, this backup is the salvage.
+    return "" if layout.lacks_majority(found) else REPLACE_STEP
 
 
 def _copy_databases(sources: _Sources, targets: Mapping[SavedDrive, Path]) -> list[str]:
@@ -238,10 +255,11 @@ def _copy_databases(sources: _Sources, targets: Mapping[SavedDrive, Path]) -> li
         slots = {drive.slot for drive in sources.drives}
         if not (absent := sources.layout.other_directories(slots, CATALOG_ROLE)):
             raise
+        if_lost = _IF_ALL_LOST if 0 in sources.layout.replica_counts(pairs) else IF_LOST
         raise StartupError(
             *error.causes,
             *(f"{path}: {sources.unusable.get(path, _NOT_FOUND)}" for path in absent),
-            next_step=f"mount the store's catalog drives, and pass each with `backup --catalog-dir DIR`. {IF_LOST}",
+            next_step=f"mount the store's catalog drives, and pass each with `backup --catalog-dir DIR`. {if_lost}",
         ) from error
 
 

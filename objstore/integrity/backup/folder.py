@@ -72,6 +72,8 @@ class Backup(NamedTuple):
     """Damaged files whose content the backup holds in other replicas or shards."""
     cleanup_warnings: tuple[str, ...] = ()
     """Old or unfinished backups that could not be removed."""
+    absence_step: str = ""
+    """The next step if drives of the store were left out."""
 
 
 def write_backup(to: Path, keep: int, fill: Callable[[Path, Instant], Backup]) -> Backup:
