@@ -28,6 +28,7 @@ from objstore.metadata.replicas.comparison import ReplicaReading, compare_replic
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.sqlite.superseded import DamageHistory
+from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import CorruptRecord, DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.model.objects import Extent
@@ -35,11 +36,13 @@ from objstore.replication.data_rings import DataRings
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from objstore.storage import ShardId
+from objstore.storage.offline_drive import OfflineDrive
 
 __all__ = ["SLICE", "CheckRequest", "ClusterCheck", "SeenSlice"]
 
 _REFERENCES: Final = 8
 """Extents per slice. A small number keeps the progress display moving."""
+_NO_NODE: Final = "no online node has this drive"
 _DAMAGED_RECORD: Final = "an object with damaged metadata in catalog partition {} (the rest of that partition was not checked)"
 
 
@@ -109,7 +112,7 @@ class ClusterCheck:
         ring = self._partitions.ring
         seen = SeenSlice(partitions=0 if ring is None else ring.partitions_count)
         if not look.after:
-            seen.agreement, seen.finding = await self._compare(look.partition)
+            seen.agreement, seen.finding = await self._compare(look.partition, seen)
         after = position_of(look.after)
         try:
             found, further = await self._catalog.readable(look.partition, after, limit=_REFERENCES)
@@ -155,7 +158,7 @@ class ClusterCheck:
         if slot is None:
             return ShardMissing()
         if slot not in self._drives:
-            return DriveUnavailable("no online node has this drive")
+            return DriveUnavailable(_NO_NODE)
         try:
             await self._drives[slot].verify(shard)
         except ObjstoreError as error:
@@ -173,8 +176,8 @@ class ClusterCheck:
 
     # --- catalog replicas
 
-    async def _compare(self, partition: PartitionId) -> tuple[str, str]:
-        """Compare the replicas of a partition. Return the `Agreement` value and an explanation."""
+    async def _compare(self, partition: PartitionId, seen: SeenSlice) -> tuple[str, str]:
+        """Compare the replicas of a partition. Return the `Agreement` value and an explanation, and add drives to `seen`."""
         ring = self._partitions.ring
         if ring is None:
             return "", ""
@@ -187,9 +190,28 @@ class ClusterCheck:
             for drive, reading in told.items()
         }
         homes = {partition: frozenset(ring.homes(partition))}
+        for drive in homes[partition]:
+            problem = "" if drive in readings else await self._why_offline(drive)
+            # No shard brings a catalog drive into the report.
+            if problem or is_catalog_drive(drive):
+                place = self._places().get(drive, f"drive {drive}")
+                seen.drives[place] = DriveFindings(problem=problem)
         for _, agreement, text in compare_replicas(homes, readings):
             return agreement.value, self._as_people_say(text)
         return "", ""
+
+    async def _why_offline(self, drive: DriveId) -> str:
+        """Return "" for a drive that is in service, and may still be waiting for its replica."""
+        slots = {site.drive_id: site.slot for site in self._drives.others()}
+        slots |= {site.drive_id: site.slot for site in self._sites.listed}
+        if drive not in slots or (found := self._drives.get(slots[drive])) is None:
+            return _NO_NODE
+        try:
+            if isinstance(found, OfflineDrive):
+                await found.ping()
+        except DriveUnavailable as error:
+            return str(error)
+        return ""
 
     def _as_people_say(self, text: str) -> str:
         for drive, place in self._places().items():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Final
 
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.output import echo_response, show_progress, with_store
@@ -15,6 +16,11 @@ from objstore.model.names import PartitionId
 from objstore.rpc.client import Client
 
 __all__ = ["check_cluster", "print_check", "summary_of"]
+
+_OFFLINE_STEP: Final = (
+    "bring the offline drives and nodes back, or replace them, and check again. "
+    "`objstore-node cluster status` shows their state."
+)
 
 
 def check_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> StoreCheck:
@@ -41,6 +47,8 @@ async def _check(node: Client) -> StoreCheck:
     show_progress()
     result.findings = [f"{count} {text}" for text, count in findings.items()]
     result.directories = [drives[place] for place in sorted(drives)]
+    if any(drive.problem for drive in result.directories):
+        result.absence_step = _OFFLINE_STEP
     return result
 
 
