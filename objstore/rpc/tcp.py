@@ -54,11 +54,13 @@ async def open_streams(connected: socket.socket, tls: ssl.SSLContext | None, nam
     """
     opening = asyncio.get_running_loop().create_task(_open(connected, tls, name))
     try:
-        return await asyncio.shield(opening)
+        # From Python 3.14 on, `asyncio.shield` would log the failure of such a handshake as an error.
+        await asyncio.wait([opening])
     except asyncio.CancelledError:
         _unwanted.add(opening)
         opening.add_done_callback(_drop)
         raise
+    return opening.result()
 
 
 async def _open(connected: socket.socket, tls: ssl.SSLContext | None, name: str) -> Streams:

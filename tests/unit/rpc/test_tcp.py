@@ -52,6 +52,30 @@ def test_a_handshake_that_is_given_up_comes_to_its_end(tmp_path):
     assert seen == ["verified", b""]
 
 
+def test_the_failure_of_an_abandoned_handshake_is_not_logged():
+    reported = []
+
+    async def scenario(listening):
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: reported.append(error))
+        connected = await connect(*listening.getsockname())
+        accepted, _ = listening.accept()
+        opening = asyncio.create_task(  # noqa: TID251 - awaited below
+            open_streams(connected, CREDENTIALS.client_context, NAME_FOR_TLS)
+        )
+        await asyncio.sleep(0)
+        opening.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await opening
+        (handshake,) = asyncio.all_tasks() - {asyncio.current_task()}
+        accepted.close()
+        await asyncio.wait([handshake])
+        return handshake.exception()
+
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        assert isinstance(asyncio.run(scenario(listening)), OSError)
+    assert reported == []
+
+
 def test_a_socket_forgets_its_file_descriptor_after_a_connection_reset():
     """uvloop closes the descriptor. If the socket kept it, garbage collection would close a file that has reused the number."""
     reset = struct.pack("ii", 1, 0)  # with this SO_LINGER, `close` sends a reset
