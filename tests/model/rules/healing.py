@@ -39,8 +39,10 @@ class Healing(Objects):
         """One directory becomes three, which rewrites all data with another scheme. In larger stores, shards move."""
         store = self.store
         with without_growth(store, self.began_ms, "the rebalance"):
+            before = self._ring_version()
             with store.stopped():
                 store.add_directories(1 if len(store.directories) > 1 else 2)
+            store.wait_until(lambda: self._ring_version() > before, "a ring is published")
             store.wait_until(self._is_balanced, "the rebalance has ended")
         self._require_whole()
 
@@ -96,7 +98,12 @@ class Healing(Objects):
         self._require_whole()
 
     def _ring_version(self):
-        return self.root.admin("GET", "cluster").json()["ring"]["version"]
+        def response():
+            """A node that has just started may not reach etcd yet."""
+            status = self.root.admin("GET", "cluster")
+            return status.ok and status.json()
+
+        return self.store.wait_until(response, "the store reports its ring")["ring"]["version"]
 
     def _require_whole(self):
         scrub = self.store.admin_command("scrub", "start", self.bucket.name, "--wait", "--json")
@@ -106,8 +113,11 @@ class Healing(Objects):
         self.require_readable(self.root)
 
     def _is_balanced(self):
+        """A coordinator that has not received the newest ring would report the previous one as balanced."""
+        version = self._ring_version()
         jobs = [job for one in self.store.servers for job in one.node.jobs if job.name == "mover"]
-        return any(job.is_done for job in jobs) and self._is_rebuilt()
+        is_moved = any(job.is_done and job._balanced_version >= version for job in jobs)
+        return is_moved and self._is_rebuilt()
 
     def _is_rebuilt(self):
         root = self.store.servers[0].clients[ROOT]
