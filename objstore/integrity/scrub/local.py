@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import apsw
 
@@ -32,7 +32,16 @@ _TIMEOUT_S: Final = 600.0
 _WRITE_TIMEOUT_S: Final = 30.0
 _KEPT_S: Final = 120.0
 """How long what was read ahead is kept without a request. This exceeds the longest pause of the throttle."""
-_READERS: Final = 4
+_READERS: Final = 5
+"""A server reads all its replicas of a partition at once, and can have this many."""
+
+
+class _Kept(NamedTuple):
+    """What a drive has read ahead, between two requests of a scan."""
+
+    scan_id: int
+    ahead: ReadAhead
+    expiry: asyncio.TimerHandle
 
 
 class LocalScrub:
@@ -42,7 +51,7 @@ class LocalScrub:
         self._sites = parts.sites
         self._host = parts.host
         self._writer = parts.writer
-        self._aheads: dict[tuple[DriveId, int], tuple[ReadAhead, asyncio.TimerHandle]] = {}
+        self._kept: dict[DriveId, _Kept] = {}
         self.handlers: dict[str, Callable[[Any], Awaitable[Any]]] = {
             calls.SURVEY.name: self._survey,
             calls.CHECK_FILE.name: self._check_file,
@@ -101,20 +110,31 @@ class LocalScrub:
         return found
 
     async def _read_rows(self, request: calls.SliceRequest) -> calls.RowSlice:
-        """A request takes what was read ahead out of `_aheads`, so that no two threads use it."""
-        name, ahead = (request.drive, request.scan_id), None
-        if name in self._aheads:
-            ahead, expiry = self._aheads.pop(name)
-            expiry.cancel()
-        elif request.scan_id:
-            folders = (s.directory / TMP_NAME for s in self._sites if s.drive_id == request.drive)
-            ahead = ReadAhead(_READERS, next(folders, None))
+        ahead = self._take_ahead(request) if request.scan_id else None
         read = partial(rows.read_slice, request=request, ahead=ahead)
         found = await self._read(request.drive, read)
-        if ahead is not None and (found.is_deferred or found.end) and name not in self._aheads:
-            expiry = asyncio.get_running_loop().call_later(_KEPT_S, self._aheads.pop, name)
-            self._aheads[name] = ahead, expiry
+        if ahead is not None and (found.is_deferred or found.end):
+            self._discard_ahead(request.drive)
+            loop = asyncio.get_running_loop()
+            expiry = loop.call_later(_KEPT_S, self._discard_ahead, request.drive)
+            self._kept[request.drive] = _Kept(request.scan_id, ahead, expiry)
         return found
+
+    def _take_ahead(self, request: calls.SliceRequest) -> ReadAhead:
+        """Take what the scan has read ahead out of `_kept`, so that no two threads use it. A new scan replaces the last one."""
+        kept = self._kept.get(request.drive)
+        if kept is not None and kept.scan_id == request.scan_id:
+            del self._kept[request.drive]
+            kept.expiry.cancel()
+            return kept.ahead
+        self._discard_ahead(request.drive)
+        folders = (s.directory / TMP_NAME for s in self._sites if s.drive_id == request.drive)
+        return ReadAhead(_READERS, next(folders, None))
+
+    def _discard_ahead(self, drive: DriveId) -> None:
+        if (kept := self._kept.pop(drive, None)) is not None:
+            kept.expiry.cancel()
+            kept.ahead.close()
 
     async def _read_row(self, address: calls.RowAddress) -> calls.RowCopy:
         try:

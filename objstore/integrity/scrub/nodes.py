@@ -38,8 +38,16 @@ class Survey(NamedTuple):
         return list(self.files) if self.ring is None else self.ring.homes(partition)
 
     def holders(self, partition: PartitionId) -> list[DriveId]:
-        """Return the drives whose file has a partition. During a rebalance they can differ from `homes`."""
-        return [drive for drive, file in self.files.items() if partition in file.partitions]
+        """Return the drives that have a replica of a partition. During a rebalance they can differ from `homes`.
+
+        A drive keeps its rows after its replica has moved away. They no longer count once all `homes` have caught up with them.
+        """
+        found = [drive for drive, file in self.files.items() if partition in file.partitions]
+        homes = self.homes(partition)
+        if not all(home in found for home in homes):
+            return found
+        reached = min((self.applied(home, partition) for home in homes), default=0)
+        return [one for one in found if one in homes or self.applied(one, partition) > reached]
 
     def newest_first(self, partition: PartitionId) -> list[DriveId]:
         return sorted(self.holders(partition), key=lambda drive: -self.applied(drive, partition))

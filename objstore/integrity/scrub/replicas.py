@@ -143,11 +143,12 @@ class ReplicaScrub:
                 await self._throttle.wait(_CATCH_UP_S)
             slices.clear()
             await asyncio.gather(*map(read, survey.holders(request.partition)))
-            while deferred := [drive for drive, one in slices.items() if one.is_deferred]:
+            while any(one.is_deferred for one in slices.values()):
                 await self._throttle.step()
-                for drive in deferred:
-                    del slices[drive]
-                await asyncio.gather(*map(read, deferred))
+                # A replica that is ready gets the request again too, or it would discard what it has read ahead.
+                responding = list(slices)
+                slices.clear()
+                await asyncio.gather(*map(read, responding))
             await self._throttle.step(max((s.inline_bytes for s in slices.values()), default=0))
             newest = max(slices.values(), key=lambda one: one.applied, default=RowSlice())
             indexes.add(newest.applied)

@@ -102,6 +102,12 @@ class ReadAhead:
             return None
         return self._window.inline(key).get(inline_id)
 
+    def close(self) -> None:
+        """Free the memory and the spool now. A window that is still being read would wait for the garbage collector."""
+        if self._window is not None:
+            self._window.stop()
+            self._window = None
+
 
 class _Limits(NamedTuple):
     """What one window may use."""
@@ -116,7 +122,8 @@ class _Limits(NamedTuple):
     def of(cls, readers: int, folder: Path | None, row_bytes: int) -> _Limits:
         """`row_bytes` is the expected inline data of a row. One run needs no scratch space."""
         cache_bytes = max(BUFFER_BYTES_MIN, spare_memory_bytes() // (2 * readers))
-        buffer_bytes = min(BUFFER_BYTES_MAX, max(BUFFER_BYTES_MIN, cache_bytes // 2))
+        # With the overhead of Python's objects, a window takes about three times this size.
+        buffer_bytes = min(BUFFER_BYTES_MAX, max(BUFFER_BYTES_MIN, cache_bytes // 4))
         folder, space_bytes = scratch_space(folder)
         runs_count = max(1, min(space_bytes // buffer_bytes, buffer_bytes // _CHUNK_BYTES_MIN))
         rows_count = min(buffer_bytes // 8, runs_count * buffer_bytes // max(1, row_bytes))
@@ -178,6 +185,9 @@ class _Window:
                 return False
         self._steps = None
         return self.prepare(connection, key)
+
+    def stop(self) -> None:
+        self._steps = None
 
     def inline(self, key: bytes) -> dict[object, tuple[bytes, bytes]]:
         """Return the spooled data of the keys around `key`, by ID."""
