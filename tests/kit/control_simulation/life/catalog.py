@@ -80,6 +80,10 @@ class StandaloneReplicas:
         MACHINE.get().contents.partitions = members_of(rings[max(rings)])
         await self._control.put(FOUNDED, b"1")
 
+    def is_balanced_for(self, _ring_version: int) -> bool:
+        """The replicas are where the first ring puts them, and no drive is retired before the server joins a cluster."""
+        return True
+
     def is_only_voter(self, _drive: object) -> bool:
         return False
 
@@ -191,6 +195,10 @@ class CatalogNodeModel:
             matches_target(partitions.get(partition), wanted)
             for partition, wanted in self._wanted().items()
         )
+
+    def is_balanced_for(self, ring_version: int) -> bool:
+        layout = self.map.layout
+        return layout is not None and layout.ring_version >= ring_version and self.is_balanced
 
     def led(self) -> dict[PartitionId, ReplicaId]:
         """Return the leaders that are on this node."""
