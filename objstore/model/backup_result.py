@@ -36,4 +36,8 @@ class BackupResult(msgspec.Struct, frozen=True, kw_only=True):
     problems: tuple[str, ...] = ()
     """Why the run failed or is incomplete."""
     finished: Instant = Instant(0)
-    """Set by the code that stores the result."""
+    """A cluster takes it from its own clock."""
+    omitted_buckets: int = 0
+    """The number of further excluded buckets. A stored result names only the first ones."""
+    omitted_problems: int = 0
+    """The number of further problems."""

@@ -15,7 +15,7 @@ from objstore.jobs.activity import JobActivity
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.jobs.healing import HealingJob
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
-from objstore.membership.health.backups import RECORD_BACKUP, BackupMonitor
+from objstore.membership.health.backups import RECORD_BACKUP, RECORD_RESULT, BackupMonitor
 from objstore.membership.health.diagnosis import NODE_CHECK_S, Problem, no_response
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
@@ -39,6 +39,7 @@ def backup_monitor(backend: Backend, clock: Clock) -> BackupMonitor:
     monitor = BackupMonitor(backend.control, directories, clock, expected_s)
     if backend.peers is not None:
         backend.peers.router.register(RECORD_BACKUP, monitor.record)
+        backend.peers.router.register(RECORD_RESULT, monitor.record_result)
     return monitor
 
 

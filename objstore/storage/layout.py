@@ -3,7 +3,8 @@
     objstore-drive.json    identity; written last, so its presence implies that the rest exists
     objstore-store.json    the last server start that used this drive, and the node's directories at that time (`store_mark`)
     objstore-node.json     the node that serves it (`node_mark`)
-    objstore-last-backup.json    the time of a standalone store's last backup (`drives.last_backup`)
+    objstore-last-backup.json    a standalone store's last complete backup (`drives.last_backup`)
+    objstore-failed-backup.json  a later backup that failed or is incomplete
     objstore-founding      exists only from the creation of a store until its first startup completes
     cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys
     shards/00 .. ff/       shard files under their names
@@ -52,6 +53,7 @@ from objstore.survey import HANGS, hangs
 __all__ = [
     "BOOTSTRAP_NAME",
     "CLUSTER_SECRET_NAME",
+    "FAILED_BACKUP_NAME",
     "HEARTBEAT_NAME",
     "IDENTITY_FORMATS",
     "IDENTITY_NAME",
@@ -84,6 +86,7 @@ IDENTITY_NAME: Final = "objstore-drive.json"
 MARK_NAME: Final = "objstore-store.json"
 NODE_NAME: Final = "objstore-node.json"
 LAST_BACKUP_NAME: Final = "objstore-last-backup.json"
+FAILED_BACKUP_NAME: Final = "objstore-failed-backup.json"
 BOOTSTRAP_NAME: Final = "objstore-founding"
 CLUSTER_SECRET_NAME: Final = "cluster-secret"  # noqa: S105 - a file name
 SHARDS_NAME: Final = "shards"

@@ -111,6 +111,22 @@ PUBLISHED = {
     "tried_at": 9.0,
     "error": "e",
 }
+BACKUP_RESULT = {
+    "outcome": "incomplete",
+    "duration_s": 1.5,
+    "folder": "/backup/a",
+    "is_one_copy": True,
+    "buckets": 2,
+    "excluded_buckets": ["b"],
+    "shards": 3,
+    "copied_bytes": 4,
+    "verified_percent": 10,
+    "ran_command": True,
+    "problems": ["p"],
+    "finished": 5,
+    "omitted_buckets": 6,
+    "omitted_problems": 7,
+}
 ADDED = {
     "led.reading": (Method, [b""], [pack(True)]),
     "worker.issuer_keys": (Method, [pack(["https://a", True, 9])], [pack(PUBLISHED)]),
@@ -150,6 +166,7 @@ ADDED = {
     "repair.pending": (Method, [b""], [pack(True)]),
     "repair.queue": (Method, [b""], [pack([HEAL_REFERENCE[0]]), pack(None)]),
     "backup.record": (Method, [b""], [b""]),
+    "backup.record_result": (Method, [pack(BACKUP_RESULT)], [b""]),
     "clock.accept": (Method, [b""], [b""]),
     "clock.estimate": (Method, [b""], [pack(1_800_000_000_000)]),
     "clock.trusted": (Method, [b""], [pack([1_800_000_000_000, 1_800_000_000_001])]),

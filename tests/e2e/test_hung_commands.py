@@ -9,7 +9,8 @@ import pytest
 
 from objstore.cli.main import cli
 from objstore.cli.options import VOLUME, RespondingPath
-from objstore.drives.last_backup import read_last_backup, write_last_backup
+from objstore.drives.last_backup import read_last_backups, write_last_backup
+from objstore.model.backup_result import BackupResult
 from objstore.storage.layout import IDENTITY_NAME
 from tests.e2e.test_hung_mounts import IMPATIENT, Server, make_volumes, write
 from tests.kit.machines.fork_server import fork_program, run_program
@@ -170,5 +171,5 @@ def test_a_drive_that_hangs_after_a_backup_does_not_keep_its_record_from_the_oth
         directory.mkdir()
         (directory / IDENTITY_NAME).touch()
     with pausable_mount(hung) as mount, mount.paused():
-        write_last_backup(directories, 7)
-    assert read_last_backup(healthy) == 7
+        write_last_backup(directories, BackupResult(outcome="complete", finished=7))
+    assert read_last_backups(healthy).complete.finished == 7

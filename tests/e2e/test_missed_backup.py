@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from objstore.drives.last_backup import decode_time, encode_time
+from objstore.drives.last_backup import decode_record, encode_time
 from objstore.membership.health.backups import BackupStatus
 from objstore.storage.layout import LAST_BACKUP_NAME
 from objstore.testing import S3Server
@@ -66,7 +66,7 @@ def test_only_a_recent_and_complete_backup_counts(tmp_path):
         assert back_up("--config", config) == (0, True)
         assert not is_overdue(server)
         assert not is_overdue(server.start())
-        finished = decode_time(record.read_bytes())
+        finished = decode_record(record.read_bytes()).finished
         for hours, expected in ((-31, True), (-29, False), (1000, True)):
             record.write_bytes(encode_time(finished + hours * 3_600_000))
             assert is_overdue(server) == expected
@@ -76,7 +76,7 @@ def test_only_a_recent_and_complete_backup_counts(tmp_path):
 
 @given(st.binary() | st.integers().map(lambda n: b'{"format_version":1,"finished":%d}' % n))
 def test_any_record_can_be_shown(content):
-    finished = decode_time(content)
+    finished = decode_record(content).finished
     assert len([*BackupStatus(finished=finished).lines()]) == bool(finished)
 
 

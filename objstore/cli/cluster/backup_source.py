@@ -24,14 +24,16 @@ from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.nodes import own_node
 from objstore.drives.cluster_drives import ClusterDrives
+from objstore.drives.last_backup import bounded
 from objstore.integrity.backup.cluster import ALL_PARTITIONS, Reading
 from objstore.integrity.backup.cluster_control import ControlExport
 from objstore.integrity.backup.cluster_spool import Spool
 from objstore.membership.control.backup import SavedControl, decode_saved
 from objstore.membership.control.rebuild import fetch_saved
-from objstore.membership.health.backups import RECORD_BACKUP
+from objstore.membership.health.backups import RECORD_BACKUP, RECORD_RESULT
 from objstore.membership.joining.root_keys import unseal_root_keys
 from objstore.metadata.nodes.export import CUT, EXPORT_PARTITION, HOLD, LED, RELEASE, ExportRequest
+from objstore.model.backup_result import BackupResult
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.model.startup import StartupError
@@ -83,16 +85,26 @@ class RemoteCluster:
             await self._dial()
             yield
 
-    async def record_backup(self) -> None:
-        """Connect again, and tell any node that a backup is complete. Raises `StartupError`."""
+    async def record_backup(self, result: BackupResult) -> None:
+        """Connect again, and tell any node the result of a backup. Raises `StartupError`.
+
+        If only nodes of release 0.5.0 take it, they record the time of a complete backup, and nothing about another one.
+        """
         self._peers = self._peers_at([peer.address for peer in self._peers.others])
         errors: dict[str, ObjstoreError] = {}
         async with self.connect():
-            for peer in self._reachable():
+            peers = self._reachable()
+            for peer in peers:
                 try:
-                    return await RECORD_BACKUP.call(peer, None)
+                    return await RECORD_RESULT.call(peer, bounded(result))
                 except ObjstoreError as error:
                     errors[peer.address] = error
+            if result.outcome == "complete":
+                for peer in [one for one in peers if is_unknown_method(errors[one.address])]:
+                    try:
+                        return await RECORD_BACKUP.call(peer, None)
+                    except ObjstoreError as error:
+                        errors[peer.address] = error
             raise self._unavailable("no node can write to etcd", errors)
 
     async def control(self) -> ControlExport:

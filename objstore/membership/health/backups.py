@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -11,10 +11,18 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from objstore.cluster.control.keys import LAST_BACKUP_KEY
+from objstore.cluster.control.keys import FAILED_BACKUP_KEY, LAST_BACKUP_KEY
 from objstore.config.quantities import format_duration
-from objstore.drives.last_backup import decode_time, encode_time, read_last_backup
+from objstore.drives.last_backup import (
+    BackupRecord,
+    LastBackups,
+    decode_record,
+    encode_record,
+    encode_time,
+    read_last_backups,
+)
 from objstore.jobs.job import Job, JobState, Scope
+from objstore.model.backup_result import BackupResult
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.observability.metrics import Gauge
@@ -25,22 +33,28 @@ if TYPE_CHECKING:
     from objstore.drives.directories import DataDirectories
     from objstore.storage.posix_drive import PosixDrive
 
-__all__ = ["RECORD_BACKUP", "BackupMonitor", "BackupStatus"]
+__all__ = ["RECORD_BACKUP", "RECORD_RESULT", "BackupMonitor", "BackupStatus"]
 
 RECORD_BACKUP: Final = Method[None, None]("backup.record", 15.0)
+"""Reports a complete backup. Release 0.5.0 has only this method."""
+RECORD_RESULT: Final = Method[BackupResult, None]("backup.record_result", 15.0)
 _OVERDUE_INTERVALS: Final = 1.25
 """A backup may take longer than the previous one, and a day may have 25 hours."""
 _DRIVE_S: Final = 2.0
 
 
 class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The last complete backup."""
+    """The last complete backup, and a later run that did not succeed."""
 
     finished: Instant | None = None
     """Null if none is recorded."""
     interval_s: float = 0.0
     """The setting `backup_interval_s`; 0 if no backups are expected."""
     is_overdue: bool = False
+    last_complete: BackupResult | None = None
+    """Null if none is recorded, or if a release up to 0.5.0 made or recorded it."""
+    last_failure: BackupResult | None = None
+    """The latest run, if it failed or is incomplete."""
 
     def lines(self) -> Iterator[str]:
         if self.finished:
@@ -75,37 +89,53 @@ class BackupMonitor(Job):
         self._directories = directories
         self._clock = clock
         self._expected_s = expected_s
-        self._finished = Instant(0)
+        self._last = LastBackups()
 
     async def record(self, _request: None) -> None:
         """Use the cluster's time, because the backup can run on any machine."""
         await self._control.put(LAST_BACKUP_KEY, encode_time(self._clock.now()))
 
+    async def record_result(self, result: BackupResult) -> None:
+        content = encode_record(msgspec.structs.replace(result, finished=self._clock.now()))
+        if result.outcome != "complete":
+            await self._control.put(FAILED_BACKUP_KEY, content)
+            return
+        await self._control.put(LAST_BACKUP_KEY, content)
+        with suppress(ObjstoreError):  # `check` also compares the times.
+            await self._control.delete(FAILED_BACKUP_KEY)
+
     async def work(self) -> JobState:
         if self._directories is None:
             # A listing reads only the mirror. Other checks report it if that fails.
             with suppress(ObjstoreError):
-                items = await self._control.list(LAST_BACKUP_KEY, limit=1)
-                self._finished = decode_time(items[0].value if items else b"")
+                self._last = LastBackups(
+                    await self._record_at(LAST_BACKUP_KEY), await self._record_at(FAILED_BACKUP_KEY)
+                )
         else:
             drives = [one.drive for one in self._directories.listed if one.drive]
-            times = await asyncio.gather(*map(_time_on, drives))
-            self._finished = max((one for one in times if one is not None), default=self._finished)
+            found = [one for one in await asyncio.gather(*map(_records_on, drives)) if one]
+            if found:
+                self._last = LastBackups(
+                    _newest(one.complete for one in found), _newest(one.failed for one in found)
+                )
         return JobState.IDLE
 
     async def check(self) -> BackupStatus:
         await self.work()
+        complete, failed = self._last
         return BackupStatus(
-            finished=self._finished or None,
+            finished=complete.finished or None,
             interval_s=self._expected_s,
             is_overdue=self._is_overdue(),
+            last_complete=complete.result,
+            last_failure=failed.result if failed.finished > complete.finished else None,
         )
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(
             "objstore_backup_finished_seconds",
             "Unix time at which the last complete backup finished; 0 if none is recorded.",
-            lambda: self._finished / MS_PER_SECOND,
+            lambda: self._last.complete.finished / MS_PER_SECOND,
         )
         yield Gauge(
             "objstore_backup_overdue",
@@ -113,14 +143,22 @@ class BackupMonitor(Job):
             lambda: float(self._is_overdue()),
         )
 
+    async def _record_at(self, key: str) -> BackupRecord:
+        items = await self._control.list(key, limit=1)
+        return decode_record(items[0].value if items else b"")
+
     def _is_overdue(self) -> bool:
         """A record from a clock that was far ahead must not hide missed backups."""
-        age_s = abs(self._clock.now() - self._finished) / MS_PER_SECOND
+        age_s = abs(self._clock.now() - self._last.complete.finished) / MS_PER_SECOND
         return 0 < self._expected_s * _OVERDUE_INTERVALS < age_s
 
 
-async def _time_on(drive: PosixDrive) -> Instant | None:
+def _newest(records: Iterable[BackupRecord]) -> BackupRecord:
+    return max(records, key=lambda record: record.finished)
+
+
+async def _records_on(drive: PosixDrive) -> LastBackups | None:
     with suppress(ObjstoreError, TimeoutError):
         async with asyncio.timeout(_DRIVE_S):
-            return await drive.run(partial(read_last_backup, drive.directory))
+            return await drive.run(partial(read_last_backups, drive.directory))
     return None
