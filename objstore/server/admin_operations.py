@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
+import msgspec
+
 from objstore.admin.activity import activity_operation, throttle_operations
+from objstore.admin.backups import backups_operation, redacted_status
 from objstore.admin.capacity import capacity_operation
 from objstore.admin.clock import clock_operations
 from objstore.admin.compression import CompressionApi
@@ -23,6 +26,7 @@ from objstore.admin.restores import RestoreViews
 from objstore.admin.root_keys import root_key_operation
 from objstore.admin.setup import setup_operations
 from objstore.admin.store import HealthRequest
+from objstore.admin.target_trials import TargetTrials
 from objstore.admin.targets import TargetsApi
 from objstore.admin.tolerance import tolerance_operations
 from objstore.jobs.activity import JobActivity
@@ -54,18 +58,11 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     guard: ClockGuard,
     load: NodeLoad,
 ) -> Iterator[Operation]:
-    async def report(_principal: AdminPrincipal, request: HealthRequest) -> HealthReport:
-        return await health.report(is_brief=request.is_brief)
-
+    address = "" if backend.peers is None else backend.peers.address
     capacity = capacity_reader(backend, path)
     yield from capacity.store.operations()
-    yield Operation(
-        method="GET",
-        path="health",
-        summary="Get the health report of the whole store.",
-        serve=report,
-        action="objstore:GetCluster",
-    )
+    yield _health(health)
+    yield backups_operation(health.backups.check, backend.settings, address)
     yield _rejections(path)
     yield retire_operation(backend.drive_mark_out, backend.failure_domain)
     yield capacity_operation(capacity)
@@ -77,6 +74,12 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
         failed_events,
         path.parts.clock,
         path.gateway.services.replication_rules,
+        TargetTrials(
+            path.gateway.registry,
+            path.gateway.services.configurations,
+            path.parts.clock,
+            path.parts.host_id,
+        ),
     ).operations()
     yield from import_operations(ImportReports(backend.control), path.parts.clock)
     yield activity_operation(activity)
@@ -90,7 +93,7 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
         path.gateway.directory.quota_of,
         path.parts.ids,
     ).operations()
-    yield history_operation(history, "" if backend.peers is None else backend.peers.address)
+    yield history_operation(history, address)
     yield from MasterKeysApi(path.gateway.keys, backend.control).operations()
     yield _root_keys(backend, path)
     yield from LdapApi(path.gateway.ldap, path.gateway.directory.ldap).operations()
@@ -101,6 +104,21 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     yield load_operation(load.usage, *names)
     yield from tolerance_operations(backend.tolerance_handler())
     yield from backend.admin_operations()
+
+
+def _health(monitor: HealthMonitor) -> Operation:
+    async def serve(principal: AdminPrincipal, request: HealthRequest) -> HealthReport:
+        report = await monitor.report(is_brief=request.is_brief)
+        backup = report.backup and redacted_status(principal, report.backup)
+        return msgspec.structs.replace(report, backup=backup)
+
+    return Operation(
+        method="GET",
+        path="health",
+        summary="Get the health report of the whole store.",
+        serve=serve,
+        action="objstore:GetCluster",
+    )
 
 
 def _explain(backend: Backend, path: RequestPath) -> Operation:

@@ -66,7 +66,7 @@ class HealthMonitor(Job):
         self._readiness = readiness
         self._scrub = scrub
         self._healers = [job for job in jobs if isinstance(job, HealingJob)]
-        self._backups = next(job for job in jobs if isinstance(job, BackupMonitor))
+        self.backups = next(job for job in jobs if isinstance(job, BackupMonitor))
         self._activity = activity
         self._health, self._health_at_s = "unknown", 0.0
         if backend.peers is not None:
@@ -87,7 +87,7 @@ class HealthMonitor(Job):
         for name in self._readiness.private_notices:
             problems[f"the notices on {name}"] = partial(self._notices, name)
         checks = replace(
-            checks, problems=problems, healing=self._healing, backup=self._backups.check
+            checks, problems=problems, healing=self._healing, backup=self.backups.check
         )
         begun_s, report = monotonic(), await checks.report()
         if begun_s >= self._health_at_s:  # A slow report must not replace a newer one.

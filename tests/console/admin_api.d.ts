@@ -12,10 +12,35 @@ declare namespace Api {
     silent: Array<string>;
     other_jobs: Array<OtherJob>;
   };
+  type BackupResult = {
+    outcome: "complete" | "failed" | "incomplete";
+    duration_s: number;
+    folder: string;
+    is_one_copy: boolean;
+    buckets: number;
+    excluded_buckets: Array<string>;
+    shards: number;
+    copied_bytes: number;
+    verified_percent: number;
+    ran_command: boolean;
+    problems: Array<string>;
+    finished: number;
+    omitted_buckets: number;
+    omitted_problems: number;
+  };
   type BackupStatus = {
     finished: number | null;
     interval_s: number;
     is_overdue: boolean;
+    last_complete: BackupResult | null;
+    last_failure: BackupResult | null;
+  };
+  type Backups = {
+    status: BackupStatus;
+    directories: Array<string>;
+    catalog_directories: Array<string>;
+    peer_address: string;
+    cluster_secret_file: string;
   };
   type Block = {
     part: number;

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 
@@ -11,8 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from objstore.drives.last_backup import decode_record, encode_time
+from objstore.drives.last_backup import decode_record, encode_record, encode_time, write_last_backup
 from objstore.membership.health.backups import BackupStatus
+from objstore.model.backup_result import BackupResult
 from objstore.storage.layout import LAST_BACKUP_NAME
 from objstore.testing import S3Server
 from tests.e2e.test_backup_damage import LARGE
@@ -24,14 +26,18 @@ from tests.needs import require
 DAILY = ("--backup-interval-s", "1d")
 
 
-def is_overdue(server):
+def run_status(server, *words):
     keys = {
         "OBJSTORE_ROOT_ACCESS_KEY": server.access_key,
         "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
     }
     stopped = [f"--data={one}" for one in server.directories]
     where = stopped if server.has_ended else ["--url", server.endpoint_url]
-    done = run_program(["status", "--json", *where], keys)
+    return run_program(["status", *words, *where], keys)
+
+
+def is_overdue(server):
+    done = run_status(server, "--json")
     status = json.loads(done.stdout)
     found = status["backup"]["is_overdue"]
     assert ("backup" in status["problems"], done.returncode >= found) == (found, True)
@@ -72,6 +78,47 @@ def test_only_a_recent_and_complete_backup_counts(tmp_path):
             assert is_overdue(server) == expected
         assert back_up(*directories) == (0, True)
         assert not is_overdue(server)
+
+
+@pytest.mark.system
+def test_status_shows_what_was_left_out_and_a_later_failure(tmp_path):
+    def record(outcome, finished, **fields):
+        result = BackupResult(outcome=outcome, finished=finished, **fields)
+        write_last_backup(server.directories, result)
+
+    with S3Server([tmp_path / "a", tmp_path / "b"], syncs=False) as server:
+        record("complete", 1_799_114_400_000, excluded_buckets=("cache", "logs"))
+        record("incomplete", 1_799_200_800_000, problems=("box/\x1b[2J\udcff is lost",) * 12)
+        done = run_status(server)
+        assert done.stdout.splitlines()[-15:] == [
+            "Last backup: 2027-01-05 02:00:00 UTC",
+            "  Buckets left out: cache, logs",
+            "The backup of 2027-01-06 02:00:00 UTC is incomplete:",
+            *["  box/\\x1b[2J\\udcff is lost"] * 10,
+            "  and 2 more",
+            "Health: healthy",
+        ]
+        metrics = http_get(f"{server.endpoint_url}/_/metrics").decode()
+        assert (
+            float(re.search(r"\nobjstore_backup_finished_seconds (.*)", metrics)[1])
+            == 1_799_114_400
+        )
+        server.stop()
+        found = json.loads(run_status(server, "--json").stdout)["backup"]
+        assert found["last_complete"]["excluded_buckets"] == ["cache", "logs"]
+        assert found["last_failure"]["outcome"] == "incomplete"
+        record("complete", 1_799_114_400_000)  # The clock was wrong, and has been set back.
+        assert json.loads(run_status(server, "--json").stdout)["backup"]["last_failure"] is None
+
+
+def test_a_record_is_bounded_and_its_time_survives_invalid_details():
+    many = ("x" * 2000,) * 1000
+    result = BackupResult(outcome="complete", excluded_buckets=many, problems=many, finished=7)
+    content = encode_record(result)
+    assert len(content) < 40_000
+    stored = decode_record(content).result
+    assert (stored.omitted_buckets, stored.omitted_problems) == (900, 990)
+    assert decode_record(content.replace(b"complete", b"unknown")) == (7, None)
 
 
 @given(st.binary() | st.integers().map(lambda n: b'{"format_version":1,"finished":%d}' % n))

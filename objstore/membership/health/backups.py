@@ -54,20 +54,38 @@ class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
     last_complete: BackupResult | None = None
     """Null if none is recorded, or if a release up to 0.5.0 made or recorded it."""
     last_failure: BackupResult | None = None
-    """The latest run, if it failed or is incomplete."""
+    """The latest run, if it failed or is incomplete. Its `problems` need `objstore:ExplainObject` and `objstore:ListTargets`."""
 
     def lines(self) -> Iterator[str]:
         if self.finished:
-            yield f"Last backup: {datetime.fromtimestamp(self.finished // MS_PER_SECOND, UTC):%F %T} UTC"
+            yield f"Last backup: {_time_text(self.finished)}"
+        if (complete := self.last_complete) and complete.excluded_buckets:
+            more = f" and {complete.omitted_buckets:,} more" if complete.omitted_buckets else ""
+            yield f"  Buckets left out: {', '.join(complete.excluded_buckets)}{more}"
+        if failure := self.last_failure:
+            yield f"The backup of {_time_text(failure.finished)} {_verdict(failure)}:"
+            yield from (f"  {problem}" for problem in failure.problems)
+            if failure.omitted_problems:
+                yield f"  and {failure.omitted_problems:,} more"
 
     def problem(self) -> str:
+        """The causes of a failure can name object keys, so they are not in this text."""
         found = (
             "the last complete one was not in that time" if self.finished else "none is recorded"
         )
+        latest = f"The latest run {_verdict(self.last_failure)}. " if self.last_failure else ""
         return (
             f"a backup is overdue: one is expected every {format_duration(self.interval_s)}, and {found}. "
-            "Run the backup job, and read its output"
+            f"{latest}Run the backup job, and read its output"
         )
+
+
+def _time_text(time: Instant) -> str:
+    return f"{datetime.fromtimestamp(time // MS_PER_SECOND, UTC):%F %T} UTC"
+
+
+def _verdict(failure: BackupResult) -> str:
+    return "failed" if failure.outcome == "failed" else "is incomplete"
 
 
 class BackupMonitor(Job):
