@@ -36,6 +36,7 @@ PLACES = (
     "load",
     "compression",
     "snapshots",
+    "backups",
     "settings/BUCKET?tab=restore",
 )
 FIRST_PAGE_BYTES_MAX = 100_000

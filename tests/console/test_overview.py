@@ -36,7 +36,8 @@ def test_the_menu_fits_a_laptop(browser, console, cookies, language):
     with watched(browser, storage_state=cookies, locale=language) as page:
         page.goto(console.console_url)
         page.locator("nav a[href$=scrub]").wait_for()
-        for width, height in ((1366, 650), (1280, 600), (1280, 720), (1366, 768), (1600, 941)):
+        laptops = (1366, 650), (1280, 600), (1280, 720), (1366, 768), (1600, 941)
+        for width, height in (*laptops, (1280, 624), (1920, 1041)):
             page.set_viewport_size({"width": width, "height": height})
             assert page.evaluate(COVERED_CONTROLS, "nav :is(li a, .nav-foot button)") == [], height
             assert page.locator(".nav-groups").evaluate("(e) => e.scrollHeight <= e.clientHeight")

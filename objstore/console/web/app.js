@@ -39,6 +39,7 @@ const PAGES = {
   activity: () => import("./pages/activity.js"),
   scrub: () => import("./pages/scrub.js"),
   snapshots: () => import("./pages/snapshot_summary.js"),
+  backups: () => import("./pages/backups.js"),
   "master-keys": () => import("./pages/master_keys.js"),
   targets: () => import("./pages/targets.js"),
   imports: () => import("./pages/imports.js"),
@@ -76,6 +77,7 @@ const MENU = {
   ],
   protection: [
     { page: "snapshots", icon: "camera", text: "nav.snapshots" },
+    { page: "backups", icon: "restore", text: "nav.backups", action: "objstore:GetCluster" },
     { page: "compression", icon: "archive", text: "nav.compression", action: "objstore:GetCompression" },
     { page: "master-keys", icon: "lock", text: "nav.master-keys", action: "objstore:ListMasterKeys" },
   ],

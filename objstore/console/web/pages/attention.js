@@ -32,6 +32,12 @@ export function* problemAlerts(problems, detailed) {
   }
 }
 
+/** @param {Api.BackupStatus} backup */
+export function* backupAlerts({ last_failure: failure, is_overdue: isOverdue }) {
+  if (isOverdue) yield alert("bad", t("backup-state.overdue"), href("backups"));
+  if (failure) yield alert("warn", t(failure.outcome === "failed" ? "backups.failed" : "backups.incomplete"), href("backups"));
+}
+
 /** @param {Api.Cluster} cluster */
 export function* driveAlerts({ drives }) {
   const link = href("cluster");

@@ -19,6 +19,7 @@ import { Icon } from "../parts/icon.js";
 import { Name } from "../parts/name.js";
 import { Heading, showLoaded, Waiting } from "../parts/page.js";
 import { h } from "../preact.js";
+import { href } from "../router.js";
 import { readScrub } from "../scrub.js";
 import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
@@ -26,6 +27,7 @@ import { isCluster, may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
 import { Healing, repairsOf } from "./activity.js";
 import {
+  backupAlerts,
   bucketAlerts,
   driveAlerts,
   jobAlerts,
@@ -92,11 +94,14 @@ export function Page() {
   const jobs = activity.data?.jobs ?? [];
   const space = capacity.data?.breakdown;
   const isHealing = repairsOf(jobs).length > 0;
+  const backup = health.data?.backup;
+  const detailed = { scrub: scrub.data?.unrecoverable, nodes: nodes.data, jobs: activity.data, backup };
   const alerts = [
     ...(scrub.data ? scrubAlerts(scrub.data) : []),
     ...(nodes.data ? nodeAlerts(nodes.data) : []),
     ...(cluster.data ? driveAlerts(cluster.data) : []),
-    ...problemAlerts(health.data?.problems ?? [], { scrub: scrub.data?.unrecoverable, nodes: nodes.data, jobs: activity.data }),
+    ...problemAlerts(health.data?.problems ?? [], detailed),
+    ...(backup ? backupAlerts(backup) : []),
     ...(activity.data ? jobAlerts([...activity.data.jobs, ...activity.data.other_jobs]) : []),
     ...trafficAlerts(metrics.data?.points ?? []),
     ...bucketAlerts(buckets.data ?? []),
@@ -152,9 +157,13 @@ function Health({ health, backup, cluster }) {
     h("p", { class: `figure ${HEALTH_KINDS[health]}` }, t(health === "healing" ? health : `overview.${health}`)),
     cluster && h("p", null, count ? t("drives.away", { count, all }) : t("drives.all", { count: all })),
     cluster && h("p", { class: "quiet" }, schemeWords(cluster.scheme)),
-    backup?.finished && h("p", { class: "quiet" }, t("overview.backup", { time: formatFullTime(new Date(backup.finished)) })),
+    backup && h("p", { class: "quiet" }, h("a", { href: href("backups") }, lastBackup(backup))),
   ];
 }
+
+/** @param {Api.BackupStatus} backup */
+const lastBackup = ({ finished }) =>
+  finished ? t("overview.backup", { time: formatFullTime(new Date(finished)) }) : t("backup-state.none");
 
 /** @param {Api.Bucket[]} buckets */
 const totalsOf = (buckets) => ({
