@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 from urllib.parse import urlsplit
@@ -12,6 +13,7 @@ from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import delivery_error
+from objstore.bucket_replication.extras import EFFECTS
 from objstore.metadata.catalog import Catalog
 from objstore.model.bucket_replication import Failure, Progress, consumer_name, progress_of
 from objstore.model.instant import MS_PER_SECOND
@@ -43,7 +45,7 @@ class ResyncRequest(ReplicatedBucket, frozen=True, forbid_unknown_fields=True):
 
 
 class ReplicationFailure(Struct, frozen=True):
-    """A change that is not replicated yet and is retried."""
+    """A change that is not replicated."""
 
     key: str
     version_id: str
@@ -52,6 +54,17 @@ class ReplicationFailure(Struct, frozen=True):
     attempts: int
     since: int
     """The time of the first failure, in milliseconds since 1970."""
+    is_final: bool = False
+    """Whether the destination would reject it again. Only a resync, or a change of its tags or lock, retries it."""
+
+
+class DroppedAttribute(Struct, frozen=True):
+    """Something that the destination lacks, and that replication does without."""
+
+    name: str
+    effect: str
+    count: int
+    """The number of changes that were sent without it."""
 
 
 class DestinationStatus(Struct, frozen=True):
@@ -79,6 +92,7 @@ class DestinationStatus(Struct, frozen=True):
     """The Iceberg catalog of a warehouse at the destination; empty if there is none to send."""
     catalog_error: str = ""
     """Why it cannot be sent. Without an error, a waiting catalog counts as one change of the backlog."""
+    dropped: list[DroppedAttribute] = []
 
 
 class ReplicationReport(Struct, frozen=True):
@@ -182,6 +196,7 @@ class BucketReplicationApi:
                     is_paused=destination not in replication.by_destination,
                     catalog=catalog,
                     catalog_error=delivery_error(principal, bucket, cause, host),
+                    dropped=_dropped(parts),
                 )
             )
         return ReplicationReport(found)
@@ -211,6 +226,11 @@ def _catalog_state(
     return "waiting", max((part.catalog_error for part in parts), default="")
 
 
+def _dropped(parts: Sequence[Progress]) -> list[DroppedAttribute]:
+    counts = sum((Counter(part.dropped) for part in parts), Counter[str]())
+    return [DroppedAttribute(name, EFFECTS.get(name, ""), counts[name]) for name in sorted(counts)]
+
+
 def _shown(
     principal: AdminPrincipal, bucket: BucketRecord, failures: Sequence[Failure], host: str
 ) -> list[ReplicationFailure]:
@@ -227,6 +247,7 @@ def _shown(
             delivery_error(principal, bucket, f.cause, host),
             f.attempts,
             f.since,
+            f.is_final,
         )
         for f in sorted(failures, key=lambda failure: failure.since)[:_FAILURES_MAX]
     ]

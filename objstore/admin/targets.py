@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Iterator
 from typing import Final, Literal
 
@@ -12,6 +13,7 @@ from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import may_list
+from objstore.admin.target_trials import TargetTrials
 from objstore.model.errors import NoSuchBucket
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord
@@ -27,6 +29,7 @@ __all__ = ["TargetsApi"]
 _MANAGE: Final = "objstore:ManageTargets"
 _PROBE_S: Final = 3.0
 _TEST_S: Final = 20.0
+_REMOTE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,254}")
 _UNREADABLE: Final = "the definition is damaged or was sealed with another store key; add it again"
 
 
@@ -41,6 +44,13 @@ class TargetName(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The name of a target."""
 
     name: str
+
+
+class TargetTestRequest(TargetName, frozen=True, forbid_unknown_fields=True):
+    """A request to test a target."""
+
+    bucket: str = ""
+    """For an S3 target, the remote bucket to try. By default, those of the rules that use the target."""
 
 
 class NewTarget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -101,7 +111,9 @@ class TargetTest(msgspec.Struct, frozen=True):
     is_ok: bool
     error: str
     warning: str = ""
-    """Set if the target also acknowledges events that it drops."""
+    """What the target drops although it accepts the rest, or what was not tested."""
+    warnings: list[str] = []
+    """The same, one by one."""
 
 
 class FailedEvent(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -142,7 +154,9 @@ class TargetsApi:
         failed: FailedEvents,
         clock: Clock,
         rules: ReplicationRules,
+        trials: TargetTrials,
     ) -> None:
+        self._trials = trials
         self._rules = rules
         self._failed = failed
         self._targets = targets
@@ -167,7 +181,7 @@ class TargetsApi:
         yield Operation(
             method="POST",
             path="targets/{name}/test",
-            summary="Send a test event to a target, or check the keys of an S3 target.",
+            summary="Send a test event to a target, or try the requests of replication on an S3 target.",
             serve=self._test,
             action=_MANAGE,
         )
@@ -220,12 +234,21 @@ class TargetsApi:
             raise ConsoleError(409, "TargetExists", text)
         return await self._shown(target, principal.region, probes=True)
 
-    async def _test(self, _principal: AdminPrincipal, request: TargetName) -> TargetTest:
+    async def _test(self, _principal: AdminPrincipal, request: TargetTestRequest) -> TargetTest:
         target = await self._targets.find(request.name)
         if target is None:
             raise _no_such_target(request.name)
+        if request.bucket and (target.takes_events or not _REMOTE_NAME.fullmatch(request.bucket)):
+            text = "`bucket` must be the name of a bucket behind an S3 target."
+            raise ConsoleError(400, "InvalidArgument", text)
+        started_s = self._clock.monotonic_s()
         problem, warning = await probe_target(target, self._clock, sends=True, timeout_s=_TEST_S)
-        return TargetTest(not problem, problem, warning)
+        warnings = [warning] if warning else []
+        if not (problem or target.takes_events):
+            left_s = max(_PROBE_S, round(started_s + _TEST_S - self._clock.monotonic_s()))
+            errors, warnings = await self._trials.run(target, request.bucket, left_s)
+            problem = "; ".join(errors)
+        return TargetTest(not problem, problem, "; ".join(warnings), warnings)
 
     async def _skip(self, principal: AdminPrincipal, event: FailedEvent) -> Nothing:
         bucket = await self._bucket(event.bucket)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final, Literal, TypeAlias
 
+from objstore.bucket_replication.extras import ENCRYPTION, LOCK, has_lock
 from objstore.bucket_replication.keys import is_unusual
 from objstore.bucket_replication.replicas import (
     Headers,
@@ -48,7 +50,17 @@ _NOT_CURRENT: Final[Differences] = {"order": "another version is current at the 
 class Comparison:
     """Reasons name what differs, but never its values, which the caller may not be allowed to read."""
 
-    def __init__(self, replicas: Replicas, store: StoreKind, now: Instant, *, deep: bool) -> None:
+    def __init__(
+        self,
+        replicas: Replicas,
+        store: StoreKind,
+        now: Instant,
+        may_drop: Collection[str],
+        *,
+        deep: bool,
+    ) -> None:
+        """A replica may lack the protections in `may_drop`."""
+        self._may_drop = may_drop
         self.replicas = replicas
         self.store = store
         self._now = now
@@ -146,15 +158,18 @@ class Comparison:
     ) -> Differences:
         found: Differences = {}
         names = metadata_differences(version, headers)
-        if SSE_HEADER in names and version.origin is not None and version.origin.is_replica:
-            names.remove(SSE_HEADER)  # This site's default encryption may have added it.
+        # This site's default encryption may have added the header to a replica.
+        is_replica = version.origin is not None and version.origin.is_replica
+        if SSE_HEADER in names and (is_replica or ENCRYPTION.name in self._may_drop):
+            names.remove(SSE_HEADER)
         if names:
             found["metadata"] = f"the metadata differs in {', '.join(names)[:300]}"
         # Not every S3 store announces tags in a header.
         may_have_tags = version.tags or has_tags(headers) or not query
         if may_have_tags and await self.replicas.tags(version.key, query) != sorted(version.tags):
             found["tags"] = "the tags differ"
-        names = lock_differences(version, headers, self._now)
+        is_waived = LOCK.name in self._may_drop and not has_lock(headers)
+        names = [] if is_waived else lock_differences(version, headers, self._now)
         if "retention" in names and await self._may_have_default_retention(version):
             names.remove("retention")
         if names:

@@ -5,31 +5,25 @@ from __future__ import annotations
 import asyncio
 from typing import Final, NamedTuple
 
-from objstore.bucket_replication.comparison import Comparison, StoreKind
+from objstore.bucket_replication.comparison import Comparison
+from objstore.bucket_replication.detection import Store, detect_store
 from objstore.bucket_replication.replicas import Replicas
 from objstore.bucket_replication.s3_writer import MinioWriter, S3Writer
 from objstore.bucket_replication.site_writer import SiteWriter
 from objstore.bucket_replication.transfer import Source, Uploader
-from objstore.bucket_replication.writer import Writer, is_outage
-from objstore.model.host_id import is_same_store
+from objstore.bucket_replication.writer import Writer
 from objstore.model.instant import Clock
 from objstore.model.names import BucketId
 from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint
-from objstore.outbound.s3_response import Response
 from objstore.service.targets import TargetRegistry, serves
 
 __all__ = ["Destinations"]
 
 _TRANSFERS_MAX: Final = 16
 """For each target on each node."""
-_STORE_KINDS: Final[dict[type[Writer], StoreKind]] = {
-    SiteWriter: "objstore",
-    MinioWriter: "minio",
-    S3Writer: "s3",
-}
 _RECHECK_S: Final = 60.0
 _TIMEOUT_S: Final = 30.0
 
@@ -68,7 +62,7 @@ class Destinations:
         writers, now = connection.writers, self._clock.monotonic_s()
         until, writer = writers.get((bucket.bucket_id, remote), (0.0, None))
         if writer is None or until < now:
-            writer = await self._detect(connection, bucket, remote)
+            writer = await self._open(connection, bucket, remote)
             for stale in [place for place, (until, _) in writers.items() if until < now]:
                 del writers[stale]
             writers[bucket.bucket_id, remote] = now + _RECHECK_S, writer
@@ -78,11 +72,12 @@ class Destinations:
         """Raises `OutboundError` like `writer`."""
         name, _, remote = destination.partition("/")
         connection = await self._connect(name, bucket)
-        store = _STORE_KINDS[type(await self._detect(connection, bucket, remote))]
+        store = (await self._detect(connection, bucket, remote)).kind
         uploader = Uploader(
             self._source, bucket, connection.client, remote, takes_checksums=store == "objstore"
         )
-        return Comparison(Replicas(uploader), store, self._clock.now(), deep=deep)
+        waived = () if store == "objstore" else connection.target.listed("may_drop")
+        return Comparison(Replicas(uploader), store, self._clock.now(), waived, deep=deep)
 
     async def _connect(self, name: str, bucket: BucketRecord) -> _Connection:
         target = await self._targets.find(name)
@@ -99,43 +94,16 @@ class Destinations:
             await old.client.close()
         return new
 
-    async def _is_this_store(self, client: S3Client, remote: str, response: Response) -> bool:
-        """A proxy may hide the header with the host ID. The body of an error has it too."""
-        host_id = response.headers.get("x-amz-id-2", "")
-        if not host_id:
-            try:
-                await client.request("GET", remote, query={"max-keys": "invalid"})
-            except OutboundError as error:
-                if error.retryable:
-                    raise
-                host_id = error.host_id
-        return is_same_store(self._host_id, host_id)
+    async def _detect(self, connection: _Connection, bucket: BucketRecord, remote: str) -> Store:
+        own_id = self._host_id if remote == bucket.name else None
+        return await detect_store(connection.client, remote, connection.target.name, own_id)
 
-    async def _detect(self, connection: _Connection, bucket: BucketRecord, remote: str) -> Writer:
-        client, slots = connection.client, connection.slots
-        response = await client.request("GET", remote, query={"versioning": ""})
-        if remote == bucket.name and await self._is_this_store(client, remote, response):
-            cause = (
-                f"the destination is the source bucket itself, because the target {connection.target.name} "
-                "leads to this store; correct its URL, or name another bucket"
-            )
-            raise OutboundError(cause, retryable=False)
-        is_versioned = response.document("VersioningConfiguration").text_of("Status") == "Enabled"
-        server = response.headers.get("server", "").lower()
-        uploader = Uploader(self._source, bucket, client, remote, takes_checksums=False)
-        if server.startswith("minio"):
-            kind = MinioWriter if is_versioned else S3Writer
-            return kind(uploader, slots, self._clock, is_minio=True)
-        try:  # A proxy may have replaced the Server header.
-            await client.merge_versions(remote, ())
-        except OutboundError as error:
-            # Ordinary writes to an objstore site would come back from it as new versions.
-            if server == "objstore" or not error.status or is_outage(error) or error.status == 500:
-                raise
-            return S3Writer(uploader, slots, self._clock, is_minio=False)
-        if not is_versioned:
-            cause = f"enable versioning on the destination bucket {remote}"
-            raise OutboundError(cause, retryable=False)
-        return SiteWriter(
-            Uploader(self._source, bucket, client, remote, takes_checksums=True), slots
-        )
+    async def _open(self, connection: _Connection, bucket: BucketRecord, remote: str) -> Writer:
+        store = await self._detect(connection, bucket, remote)
+        client, slots, is_site = connection.client, connection.slots, store.kind == "objstore"
+        uploader = Uploader(self._source, bucket, client, remote, takes_checksums=is_site)
+        if is_site:
+            return SiteWriter(uploader, slots)
+        may_drop = connection.target.listed("may_drop")
+        kind = MinioWriter if store.kind == "minio" else S3Writer
+        return kind(uploader, slots, self._clock, may_drop, is_minio=store.is_minio)

@@ -23,6 +23,7 @@ from objstore.model.names import NULL_VERSION
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import ObjectVersion
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.rejections import is_unsupported
 from objstore.outbound.s3 import Query
 from objstore.s3.dates import parse_http_date
 from objstore.s3.encryption import SSE_HEADER
@@ -78,7 +79,7 @@ class Replicas:
         try:
             response = await client.request("GET", remote, key, query={"tagging": "", **query})
         except OutboundError as error:
-            if error.status not in {405, 501}:
+            if not is_unsupported(error):
                 raise
             return []
         tag_sets = response.document("Tagging").children

@@ -23,6 +23,7 @@ from objstore.bucket_replication.failures import (
     can_list_deletion,
     forget_failure,
     note_failure,
+    refusal_of,
 )
 from objstore.bucket_replication.transfer import Item
 from objstore.cluster.feature_level import FeatureGate
@@ -132,7 +133,7 @@ class Sender:
         for work in works:
             if work.item is None and not work.is_done:
                 if work.is_retry:
-                    forget_failure(self.progress, work.name)
+                    forget_failure(self.progress, work.name, self.parts.clock.now())
                 self._finish(work)
 
     async def send(self, works: Sequence[Work]) -> OutboundError | None:
@@ -231,6 +232,8 @@ class Sender:
         rule = rules[0] if len(rules) == 1 and not has_failed else None
         rule = rule or self.replication.matching_rule(self.destination, version)
         item = Item(version, rule or rules[0])
+        if change is None and not work.scan & (Scan.EXISTING | Scan.ALL):
+            item.refusal = refusal_of(self.progress, work.name)
         if rule is None and has_failed:  # Its rule was removed.
             item.is_skipped = item.is_done = True
         elif change is not None and change.cause in _WRITES:
@@ -298,14 +301,17 @@ class Sender:
         return bool(work.scan & (Scan.EXISTING | Scan.ALL)) and not origin.is_replica
 
     def _note_result(self, work: Work, item: Item) -> None:
-        progress = self.progress
-        self.parts.results["failed" if item.error else "completed"] += 1
+        progress, now = self.progress, self.parts.clock.now()
+        self.parts.results["failed" if item.error else "completed"] += not item.refusal
         if not item.error:
-            forget_failure(progress, work.name)
+            forget_failure(progress, work.name, now)
             self._count(work, item)
+            self._count_dropped(item)
         elif _scan_finds(item) or can_list_deletion(progress, work.name):
-            now = self.parts.clock.now()
-            note_failure(progress, work.name, item.error, now, is_delete=item.is_delete)
+            is_final = item.is_final and not item.is_delete
+            note_failure(
+                progress, work.name, item.error, now, is_delete=item.is_delete, is_final=is_final
+            )
         elif item.is_unsupported or _LOCKED.search(item.error):
             progress.lost_deletes += 1  # Waiting could hold the cursor for years.
         else:
@@ -325,6 +331,14 @@ class Sender:
             if work.scan and work.scan & Scan.ALL:
                 progress.resynced += 1
                 progress.resynced_bytes += version.size
+
+    def _count_dropped(self, item: Item) -> None:
+        dropped = self.progress.dropped
+        for extra, cause in item.dropped.items():
+            if extra.name not in dropped:
+                where = {"bucket": self.bucket.name, "to": self.destination}
+                _log.warning("replication_fallback", **where, effect=extra.effect, cause=cause)
+            dropped[extra.name] = dropped.get(extra.name, 0) + 1
 
     def _finish(self, work: Work) -> None:
         work.is_done, work.item = True, None

@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple, cast
 from urllib.parse import quote, urlencode
 
 from msgspec.structs import replace
 
+from objstore.bucket_replication import extras
+from objstore.bucket_replication.part_layout import Span
 from objstore.encryption.cipher import DataKey
 from objstore.metadata.catalog import Catalog
 from objstore.model.bucket_replication import ReplicationRule
@@ -23,8 +25,9 @@ from objstore.model.errors import BadRequestError, UnreadableData
 from objstore.model.limits import PARTS_MAX
 from objstore.model.merge import SMALL_BYTES_MAX
 from objstore.model.object_lock import ObjectLock
-from objstore.model.objects import BucketRecord, ObjectVersion, Part, PartsBody
+from objstore.model.objects import BucketRecord, ObjectVersion, Part
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.fallbacks import Extra, Omitted
 from objstore.outbound.s3 import Body, Query, S3Client, Stream, content_md5
 from objstore.s3 import xml
 from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
@@ -54,7 +57,7 @@ SYSTEM_HEADERS: Final = (
     "content-encoding",
     "content-language",
     "expires",
-    "x-amz-website-redirect-location",
+    extras.REDIRECT_HEADER,
 )
 
 
@@ -76,7 +79,16 @@ class Item:
     """Whether the destination can never carry out this deletion."""
     is_missing: bool = False
     """Whether the destination lacks it, and `may_create` is False."""
+    refusal: str = ""
+    """The cause of an earlier final rejection. It is then not sent."""
+    is_final: bool = False
+    """Whether the destination would reject it again."""
+    dropped: dict[Extra, str] = field(default_factory=dict)
+    """What it was sent without, and why."""
     error: str = ""
+
+    def note(self, omitted: Omitted) -> None:
+        self.dropped |= {extra: str(error) for extra, error in omitted.items()}
 
     def finish(self, error: object = "") -> None:
         self.is_done, self.error = True, str(error)
@@ -153,9 +165,9 @@ def object_headers(item: Item, lock: ObjectLock | None) -> dict[str, str]:
     version = item.version
     headers = metadata_headers(version)
     if version.tags:
-        headers["x-amz-tagging"] = urlencode(version.tags, quote_via=quote)
+        headers[extras.TAGS_HEADER] = urlencode(version.tags, quote_via=quote)
     if (storage_class := item.rule.storage_class or version.storage_class) != STANDARD:
-        headers["x-amz-storage-class"] = storage_class
+        headers[extras.CLASS_HEADER] = storage_class
     if lock is not None:
         headers |= {name.decode(): value.decode() for name, value in lock_headers(lock)}
     encryption = version.encryption
@@ -170,7 +182,7 @@ def object_headers(item: Item, lock: ObjectLock | None) -> dict[str, str]:
 
 @dataclass(frozen=True)
 class Uploader:
-    """Copies versions of one bucket to another. Every body carries a digest, and multipart objects keep their parts."""
+    """Copies versions of one bucket to another. Every body carries a digest."""
 
     source: Source
     bucket: BucketRecord
@@ -185,18 +197,35 @@ class Uploader:
         headers: Mapping[str, str],
         identity: Mapping[str, str],
         query: Query,
+        spans: Sequence[Span] | None = None,
     ) -> Receipt:
-        """`identity` and `query` name the version that the upload creates."""
+        """`identity` and `query` name the version that the upload creates. `spans` replace its own parts."""
         key = await self.source.key_of(version)
         headers = {**headers, **identity}
-        if version.body.upload_id is not None:
-            return await self._upload_parts(version, version.body, key, headers, identity, query)
+        if spans := await self.spans(version) if spans is None else spans:
+            return await self._upload_parts(version, spans, key, headers, identity, query)
         checksum = shown_checksum(version.checksum, key)
         body, digest = await self._body(version, 0, version.size, key, checksum)
         done = await self.client.request(
             "PUT", self.remote, version.key, query=query, headers=headers | digest, body=body
         )
         return _receipt(done.headers, is_md5=_is_md5(done.headers.get("etag", ""), digest))
+
+    async def spans(self, version: ObjectVersion) -> list[Span]:
+        """Return the parts of a version. It has none if it was written in one request."""
+        body = version.body
+        if body.upload_id is None:
+            return []
+        stored = await self.source.catalog.list_parts(
+            self.bucket, version.key, body.upload_id, after=0, limit=PARTS_MAX
+        )
+        if len(stored) != body.parts_count:
+            raise UnreadableData("a part has no record")
+        key = await self.source.key_of(version)
+        parts = [shown_part(part, key) for part in stored]
+        if not all(part.has_algorithm_of(version.checksum) for part in parts):
+            parts = [replace(part, checksum=None) for part in parts]
+        return [Span(p.number, p.size, _checksum(p), p.checksum is not None) for p in parts]
 
     async def abort(self, key: bytes, upload_id: str) -> None:
         with suppress(OutboundError, TimeoutError):
@@ -206,21 +235,13 @@ class Uploader:
     async def _upload_parts(
         self,
         version: ObjectVersion,
-        body: PartsBody,
+        spans: Sequence[Span],
         key: DataKey | None,
         headers: dict[str, str],
         identity: Mapping[str, str],
         query: Query,
     ) -> Receipt:
-        stored = await self.source.catalog.list_parts(
-            self.bucket, version.key, body.upload_id, after=0, limit=PARTS_MAX
-        )
-        if len(stored) != body.parts_count:
-            raise UnreadableData("a part has no record")
-        parts = [shown_part(part, key) for part in stored]
-        if not all(part.has_algorithm_of(version.checksum) for part in parts):
-            parts = [replace(part, checksum=None) for part in parts]
-        if self.takes_checksums and version.checksum and parts[0].checksum:
+        if self.takes_checksums and version.checksum and spans[0].lists_checksum:
             headers["x-amz-checksum-algorithm"] = version.checksum.algorithm.name
             headers["x-amz-checksum-type"] = version.checksum.type.name
         upload_id, opened = await self.client.create_upload(
@@ -228,9 +249,9 @@ class Uploader:
         )
         try:
             listed, start = [], 0
-            for part in parts:
-                listed.append(await self._upload_part(version, upload_id, part, start, key))
-                start += part.size
+            for span in spans:
+                listed.append(await self._upload_part(version, upload_id, span, start, key))
+                start += span.size
             document = xml.document("CompleteMultipartUpload", "".join(part for part, _ in listed))
             named = {"uploadId": upload_id, **query}
             done = await self.client.request(
@@ -243,22 +264,17 @@ class Uploader:
         return _receipt({**opened, **done.headers}, is_md5=all(is_md5 for _, is_md5 in listed))
 
     async def _upload_part(
-        self, version: ObjectVersion, upload_id: str, part: Part, start: int, key: DataKey | None
+        self, version: ObjectVersion, upload_id: str, span: Span, start: int, key: DataKey | None
     ) -> tuple[str, bool]:
         """Return the part's element for the completion, and whether its ETag is the digest that was sent."""
-        checksum = part.checksum
-        if checksum is None and part.crc64nvme:
-            checksum = Checksum(
-                ChecksumAlgorithm.CRC64NVME, ChecksumType.FULL_OBJECT, part.crc64nvme
-            )
-        body, digest = await self._body(version, start, part.size, key, checksum)
+        body, digest = await self._body(version, start, span.size, key, span.checksum)
         etag = await self.client.upload_part(
-            self.remote, version.key, upload_id, part.number, body, digest
+            self.remote, version.key, upload_id, span.number, body, digest
         )
-        inner = xml.tag("PartNumber", part.number) + xml.tag("ETag", etag)
-        if self.takes_checksums and part.checksum:
-            name = f"Checksum{part.checksum.algorithm.name}"
-            inner += xml.tag(name, encode_digest(part.checksum.digest))
+        inner = xml.tag("PartNumber", span.number) + xml.tag("ETag", etag)
+        if self.takes_checksums and span.checksum and span.lists_checksum:
+            name = f"Checksum{span.checksum.algorithm.name}"
+            inner += xml.tag(name, encode_digest(span.checksum.digest))
         return f"<Part>{inner}</Part>", _is_md5(etag, digest)
 
     async def _body(
@@ -281,6 +297,12 @@ class Uploader:
         async for piece in self.source.chunks(*span):
             await asyncio.to_thread(md5.update, piece)
         return Stream(self.source.chunks(*span), size), {"content-md5": encode_digest(md5.digest())}
+
+
+def _checksum(part: Part) -> Checksum | None:
+    if part.checksum is None and part.crc64nvme:
+        return Checksum(ChecksumAlgorithm.CRC64NVME, ChecksumType.FULL_OBJECT, part.crc64nvme)
+    return part.checksum
 
 
 def _is_md5(etag: str, digest: Mapping[str, str]) -> bool:

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 
 from objstore.bucket_replication.comparison import OTHER_CONTENT, Comparison, Differences, Kind
 from objstore.bucket_replication.replicas import Markers, minio_version_id
-from objstore.bucket_replication.writer import is_outage
+from objstore.bucket_replication.writer import is_outage, probe_bucket
 from objstore.model.bucket_replication import Replication
 from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
 from objstore.model.instant import Clock, Instant
@@ -262,7 +262,7 @@ class Verification:
                 raise
             if error.retryable:
                 client, remote = self._replicas.uploader.client, self._replicas.uploader.remote
-                await client.request("GET", remote, query={"versioning": ""})
+                await probe_bucket(client, remote)
             reason = f"the destination cannot be {'read' if key else 'listed'}: {error}"
         except (NotLeader, SlowDown):
             raise

@@ -12,23 +12,40 @@ from objstore.bucket_replication.transfer import Item, Uploader
 from objstore.model.bucket_replication import is_small
 from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.rejections import ACCOUNT_CODES, is_denied, is_unsupported
+from objstore.outbound.s3 import S3Client
 from objstore.tasks import gather
 
-__all__ = ["Writer", "is_outage"]
+__all__ = ["BUCKET_DENIED", "Writer", "is_outage", "probe_bucket"]
 
-_OUTAGE_STATUSES: Final = frozenset({301, 307, 429, 502, 503, 504, 507})
-_OUTAGE_CODES: Final = frozenset(
-    {
-        *("InvalidAccessKeyId", "RequestTimeTooSkewed", "AuthorizationHeaderMalformed"),
-        *("NoSuchBucket", "QuotaExceeded", "XMinioAdminBucketQuotaExceeded"),
-    }
-)
+BUCKET_DENIED: Final = "BucketDenied"
+"""The code of a denial that may concern the whole bucket."""
+_OUTAGE_STATUSES: Final = frozenset({301, 307, 401, 429, 502, 503, 504, 507})
 _KEYS_AT_ONCE: Final = 16
 
 
 def is_outage(error: OutboundError) -> bool:
     """Return whether an error concerns the whole destination, so that the backlog must wait."""
-    return error.status in _OUTAGE_STATUSES or error.code in _OUTAGE_CODES
+    is_general = error.code in ACCOUNT_CODES or error.code == BUCKET_DENIED
+    return is_general or error.status in _OUTAGE_STATUSES
+
+
+async def probe_bucket(client: S3Client, remote: str) -> bool:
+    """Raise `OutboundError` unless the store is up and knows the keys. Return whether they may see the bucket."""
+    try:
+        await client.request("HEAD", remote)
+    except OutboundError as error:
+        if not (is_denied(error) or is_unsupported(error)):
+            raise
+    else:
+        return True
+    try:  # Only an error with a body tells a missing permission from wrong keys.
+        await client.request("GET", remote, query={"list-type": "2", "max-keys": "1"})
+    except OutboundError as error:
+        if not is_denied(error):
+            raise
+        return False
+    return True
 
 
 class Writer(ABC):
@@ -92,4 +109,4 @@ class Writer(ABC):
         except ObjstoreError as error:
             item.finish(f"the source cannot be read: {error}")
         else:
-            item.finish()
+            item.finish(item.error)

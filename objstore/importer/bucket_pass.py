@@ -100,6 +100,10 @@ class BucketPass:
             self._jobs(large, has_listing=False),
         )
 
+    def report_omissions(self) -> None:
+        for reason in self._source.omissions() if isinstance(self._source, RemoteBucket) else ():
+            self._report.warn_once(self.name, reason, lasts=False)
+
     async def finish(self) -> None:
         if not self._options.verify and self.is_complete and not self._pair.has_outage:
             await self._setup.after_objects()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from objstore.importer.journal import Journal
 from objstore.importer.options import ImportOptions
@@ -24,3 +24,5 @@ class Context:
     throttle: Throttle
     clock: Clock
     outages: OutageDetector
+    oversized: dict[tuple[object, ...], str] = field(default_factory=dict)
+    """The versions that exceed a limit of the destination, with the cause. Later passes do not read them again."""

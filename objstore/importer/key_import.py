@@ -22,10 +22,12 @@ from objstore.importer.verify import Comparer, Comparison, Pair, compare_listing
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.rejections import LIMIT_CODES
 
 __all__ = ["BucketPair", "KeyImport"]
 
 _CLOCK_SKEW_MS: Final = 5 * 60_000
+_OVERSIZED_MAX: Final = 10_000
 _ITEM_ERRORS: Final = (OutboundError, ItemError, ObjstoreError, ValueError, OverflowError)
 _ATTRIBUTES: Final[frozenset[Difference]] = frozenset({"tags", "lock"})
 
@@ -181,7 +183,7 @@ class KeyImport:
         buckets, progress = self._buckets, self._report.progress
         if not self._options.dry_run:
             version_id = self._view.new_id(claim, self._claims, keeps_history=buckets.keeps_history)
-            done = await buckets.transfer.copy(claim, version_id)
+            done = await self._transfer(claim, version_id)
             await self._confirm(done, version_id)
             self._journal.save(self._name, done)
         elif claim.version.obstacle or (self._options.deep and not claim.version.is_marker):
@@ -191,6 +193,17 @@ class KeyImport:
             await self._context.retry(partial(buckets.transfer.predict, claim.version))
         progress.versions_copied += 1
         progress.bytes_copied += claim.version.size
+
+    async def _transfer(self, claim: Claim, version_id: str) -> Claim:
+        oversized, name = self._context.oversized, (self._name, self._key, claim.version.identity)
+        if name in oversized:
+            raise ItemError(oversized[name])
+        try:
+            return await self._buckets.transfer.copy(claim, version_id)
+        except OutboundError as error:
+            if error.code in LIMIT_CODES and len(oversized) < _OVERSIZED_MAX:
+                oversized[name] = str(error)
+            raise
 
     async def _confirm(self, claim: Claim, version_id: str) -> None:
         """Read a null version back if it was to replace one whose exact date the journal does not know.

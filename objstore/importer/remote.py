@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import aclosing, asynccontextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from functools import partial
 from typing import Final
 
@@ -19,20 +19,38 @@ from objstore.importer.listing import (
     without_user_metadata,
 )
 from objstore.importer.records import NULL, Attributes, Content, ItemError, Piece, Setting, Version
-from objstore.importer.retry import Retry, is_outage
+from objstore.importer.retry import Retry
 from objstore.model.lifecycle import MinimumSize
 from objstore.model.limits import MIB
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.fallbacks import Extra, Omitted
+from objstore.outbound.rejections import is_denied, is_unsupported
 from objstore.outbound.s3 import Query, S3Client, content_md5
-from objstore.outbound.s3_response import Response
+from objstore.outbound.s3_response import Download, Response
 from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
 from objstore.s3.dates import parse_http_date
 from objstore.s3.xml import Element, document, tag
 
 __all__ = ["RemoteBucket"]
 
-_UNSUPPORTED: Final = (400, 405, 501)
-"""The statuses with which servers reject an API that they lack."""
+_LISTED_ATTRIBUTES: Final = Extra(
+    "the listing parameter `metadata`", "tags and locks are read for each object"
+)
+"""An extension of MinIO and objstore. Amazon S3 ignores it."""
+_ENCODED_KEYS: Final = Extra(
+    "the listing parameter `encoding-type`",
+    "a key with control characters can make the listing fail",
+    mentions=("encoding-type",),
+)
+_CHECKSUMS: Final = Extra(
+    "checksums",
+    "bodies are verified only by their ETags",
+    mentions=("x-amz-checksum-mode",),
+)
+_PART_NUMBERS: Final = Extra(
+    "reads by part number", "multipart objects lose their part boundaries", varies=True
+)
+_TAGS: Final = Extra("GetObjectTagging", "no tags are imported", varies=True)
 
 _MINIO_HOST_ID: Final = re.compile(r"[0-9a-f]{64}")
 """Identifies MinIO behind a proxy that replaces the `Server` header."""
@@ -57,6 +75,7 @@ class RemoteBucket:
         self.listed_at = 0
         """The server's time in milliseconds at the first page of the last listing, rounded down."""
         self._retry = retry
+        self._fallbacks = client.fallbacks[name]
 
     async def document(self, name: str) -> Setting | None:
         try:
@@ -64,12 +83,10 @@ class RemoteBucket:
                 partial(self.client.request, "GET", self.name, query={name: ""})
             )
         except OutboundError as error:
-            if error.code == "AccessDenied":
+            if is_denied(error):
                 return None
             is_absent = error.status == 404 and error.code != "NoSuchBucket"
-            if is_absent or (
-                error.status in _UNSUPPORTED and not is_outage(error) and not error.retryable
-            ):
+            if is_absent or is_unsupported(error):
                 return Setting()
             raise
         size, server = (response.headers.get(one, "") for one in (MINIMUM_SIZE_HEADER, "server"))
@@ -90,7 +107,7 @@ class RemoteBucket:
         try:
             page = await self._retry(partial(self._page, base))
         except OutboundError as error:
-            if self.versioning or error.status not in (*_UNSUPPORTED, 403):
+            if self.versioning or not (is_unsupported(error) or error.status == 403):
                 raise
             self.lists_versions = False
             base = {"prefix": self.prefix, "list-type": "2"}
@@ -116,43 +133,52 @@ class RemoteBucket:
     async def open(self, version: Version, piece: Piece | None = None) -> AsyncIterator[Content]:
         query, headers, size = self.selector(version), {}, None
         if piece is None:
-            headers["x-amz-checksum-mode"], size = "ENABLED", version.size
+            size = version.size
         elif piece.size is None:
             query["partNumber"] = str(piece.number)
         else:
             size = piece.size
             headers["range"] = f"bytes={piece.start}-{piece.start + size - 1}"
-        is_open = False
-        try:
-            async with self.client.download(
-                self.name, version.key, query=query, headers=headers, size=size
-            ) as download:
-                is_open = True
-                _require_same(version, download.headers)
-                length = download.headers.get("content-length", str(size))
-                if not length.isdecimal() or size not in (None, int(length)):
-                    raise ItemError(f"the source sent {length} bytes instead of {size}")
-                yield Content(download.headers, int(length), download.chunks())
-        except OutboundError as error:
-            if is_open:
-                raise
-            raise _explained(error) from None
+        extras = [] if piece else [_CHECKSUMS]
+
+        async def start(omitted: Omitted) -> Download:
+            mode = {"x-amz-checksum-mode": "ENABLED"} if extras and not omitted else {}
+            return await stack.enter_async_context(
+                self.client.download(
+                    self.name, version.key, query=query, headers=headers | mode, size=size
+                )
+            )
+
+        async with AsyncExitStack() as stack:
+            try:
+                download, _ = await self._fallbacks.attempt(extras, start)
+            except OutboundError as error:
+                raise _explained(error) from None
+            _require_same(version, download.headers)
+            length = download.headers.get("content-length", str(size))
+            if not length.isdecimal() or size not in (None, int(length)):
+                raise ItemError(f"the source sent {length} bytes instead of {size}")
+            yield Content(download.headers, int(length), download.chunks())
 
     async def describe(self, version: Version) -> tuple[Mapping[str, str], int]:
         count = int(version.etag.partition("-")[2] or 0)
+
+        async def head(omitted: Omitted) -> dict[str, str]:
+            return await self._head(version, {"partNumber": "1"} if count and not omitted else {})
+
         try:
-            headers = await self._head(version, {"partNumber": "1"} if count else {})
+            headers, omitted = await self._fallbacks.attempt([_PART_NUMBERS] if count else [], head)
         except OutboundError as error:
             if error.retryable:
                 raise
-            # A GET tells the reason, and also works without support for part numbers.
+            # Unlike a HEAD, a GET tells the reason.
             async with self.open(version) as content:
                 return content.headers, 0
         _require_same(version, headers)
         length = headers.get("content-length", "")
         is_valid = count == 1 or (length.isdecimal() and 5 * MIB <= int(length) < version.size)
         has_parts = is_valid and headers.get("x-amz-mp-parts-count") == str(count)
-        return headers, count if has_parts else 0
+        return headers, count if has_parts and not omitted else 0
 
     async def require_readable(self, version: Version) -> None:
         query, headers = self.selector(version), {"range": "bytes=0-0"} if version.size else {}
@@ -168,12 +194,13 @@ class RemoteBucket:
 
     async def tags(self, version: Version) -> str:
         query = {**self.selector(version), "tagging": ""}
+        request = partial(self.client.request, "GET", self.name, version.key, query=query)
         try:
-            response = await self.client.request("GET", self.name, version.key, query=query)
+            response = await self._fallbacks.call(_TAGS, request)
         except OutboundError as error:
-            if error.status in (405, 501):
-                return ""
             raise _explained(error) from None
+        if response is None:
+            return ""
         found = [one for tags in response.document("Tagging").children for one in tags.children]
         pairs = [{child.name: child.text for child in one.children} for one in found]
         return tags_of((pair.get("Key", ""), pair.get("Value", "")) for pair in pairs)
@@ -221,6 +248,13 @@ class RemoteBucket:
             return False
         return True
 
+    def omissions(self) -> list[str]:
+        """Describe what the server has rejected so far, and what that means for the import."""
+        return [
+            f"the source rejects {extra.name}, so {extra.effect} ({cause})"
+            for extra, cause in self._fallbacks.used.items()
+        ]
+
     def selector(self, version: Version) -> dict[str, str]:
         """Return the query that addresses a version."""
         is_plain = version.source_id == "null" and (
@@ -242,16 +276,20 @@ class RemoteBucket:
             yield page.versions
 
     async def _page(self, query: Query) -> Page:
-        # `metadata` is an extension of MinIO and objstore. Other servers ignore it.
-        query = {**query, "encoding-type": "url"}
-        response = await self.client.request("GET", self.name, query={**query, "metadata": "true"})
+        async def send(omitted: Omitted, *, has_attributes: bool = True) -> Response:
+            more = {} if _ENCODED_KEYS in omitted else {"encoding-type": "url"}
+            if has_attributes and _LISTED_ATTRIBUTES not in omitted:
+                more["metadata"] = "true"
+            return await self.client.request("GET", self.name, query={**query, **more})
+
+        response, omitted = await self._fallbacks.attempt([_LISTED_ATTRIBUTES, _ENCODED_KEYS], send)
         try:
             listing = _listing(response, query)
         except OutboundError:
             if b"<UserMetadata" not in response.body:
                 raise
             # The metadata of one object must not make the whole page unreadable.
-            listing = _listing(await self.client.request("GET", self.name, query=query), query)
+            listing = _listing(await send(omitted, has_attributes=False), query)
         if not self.listed_at:
             self.listed_at = 1000 * (parse_http_date(response.headers.get("date", "")) or 0)
         is_minio = response.headers.get("server", "").startswith("MinIO")

@@ -144,10 +144,10 @@ class Report:
     def warn_of_tags(self, bucket: str) -> None:
         self.warn_once(bucket, "the source denies access to tags, so they are unverified")
 
-    def warn_once(self, bucket: str, reason: str) -> None:
+    def warn_once(self, bucket: str, reason: str, *, lasts: bool = True) -> None:
         if (bucket, reason) not in self._warned:
             self._warned.add((bucket, reason))
-            self.warn(bucket, b"", reason)
+            self.warn(bucket, b"", reason, lasts=lasts)
 
     def add_unverified(self, bucket: str, key: bytes, version_id: str) -> None:
         self.size_only += 1

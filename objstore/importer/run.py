@@ -31,6 +31,7 @@ from objstore.model.import_progress import TEXT_MAX
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.rejections import is_denied
 from objstore.outbound.s3 import S3Client
 from objstore.storage.scratch_folder import ScratchFolder
 from objstore.tasks import background
@@ -189,6 +190,7 @@ class _Importer:
         done = {name for name in self._settled if not scheduler.has_backlog(name)}
         self._filled |= done
         for one in started:
+            one.report_omissions()
             if one.name in self._filled and not await self._attempt(one, one.finish):
                 done.discard(one.name)
         if isinstance(self._source, DriveReader):
@@ -306,7 +308,13 @@ async def _bucket_names(client: S3Client, retry: Retry) -> list[str]:
         found = [one.text for bucket in buckets for one in bucket.children_named("Name")]
         return found, fields["ContinuationToken"].text if "ContinuationToken" in fields else ""
 
-    names, token = await retry(partial(page, ""))
+    try:
+        names, token = await retry(partial(page, ""))
+    except OutboundError as error:
+        if not is_denied(error):
+            raise
+        cause = f"{error}; if the keys are limited to one bucket, add its name to SOURCE"
+        raise OutboundError(cause, retryable=False, status=error.status, code=error.code) from error
     while token:
         more, token = await retry(partial(page, token))
         if not set(more) - set(names):

@@ -35,6 +35,7 @@ from objstore.model.limits import GIB, MIB
 from objstore.model.merge import Provenance
 from objstore.model.names import VersionId
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.rejections import is_unsupported
 from objstore.outbound.s3 import Body, S3Client, Stream
 from objstore.s3.checksums import object_checksum
 from objstore.s3.merge import merge_headers
@@ -252,10 +253,13 @@ class Transfer:
         try:
             return await self._upload(version, merge, described, count)
         except OutboundError as error:
-            if error.status != 416 or not count:
+            # MinIO cannot serve parts by number if their numbers have gaps. Some stores take a number only in a HEAD.
+            if not (count and (error.status == 416 or is_unsupported(error))):
                 raise
-        # MinIO cannot serve parts by number if their numbers have gaps.
-        return await self._upload(version, merge, described, 0)
+        copied = await self._upload(version, merge, described, 0)
+        reason = "the source does not serve some parts by number, so these objects lose their part boundaries"
+        self._report.warn_once(self._bucket, reason, lasts=False)
+        return copied
 
     async def _upload(
         self, version: Version, merge: dict[str, str], described: Mapping[str, str], count: int

@@ -75,10 +75,15 @@ class ReplicationRule(Struct, frozen=True, array_like=True):
             not wanted.tags or all(tag in version.tags for tag in wanted.tags)
         )
 
+    @property
+    def sends_markers(self) -> bool:
+        """The older rule format always replicates delete markers."""
+        return self.filter.form is FilterForm.RULE if self.markers is None else self.markers
+
     def covers(self, version: ObjectVersion) -> bool:
-        """Return whether the rule replicates a version that it matches. The older rule format always replicates markers."""
+        """Return whether the rule replicates a version that it matches."""
         if version.is_delete_marker:
-            return self.filter.form is FilterForm.RULE if self.markers is None else self.markers
+            return self.sends_markers
         is_kms = version.encryption is not None and version.encryption.mode is EncryptionMode.KMS
         return not is_kms or self.kms_objects is not False
 
@@ -182,6 +187,8 @@ class Failure(Struct, frozen=True, array_like=True):
     since: Instant
     attempts: int
     retry_at: Instant
+    is_final: bool = False
+    """Whether the destination would reject it again. Its retries then only check whether it is still due."""
 
 
 class Progress(Struct, array_like=True):
@@ -227,6 +234,8 @@ class Progress(Struct, array_like=True):
     catalog_error: str = ""
     catalog_stamp: str = ""
     """The catalog that the destination should have. With another one, a site may have been restored from a backup."""
+    dropped: dict[str, int] = {}
+    """How many changes were sent without each thing that the destination lacks (`objstore.bucket_replication.extras`)."""
 
     def has_sent(self, position: int) -> bool:
         """Return whether every write up to a position has been sent or has failed."""

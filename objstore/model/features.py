@@ -41,6 +41,7 @@ __all__ = [
     "PART_CHECKSUMS",
     "POINT_IN_TIME_RESTORE",
     "RATE_LIMITS",
+    "REPLICATION_FALLBACKS",
     "REPLICATION_TRACKING",
     "REVERSIBLE_STARTS",
     "ROOT_KEY_ROTATION",
@@ -243,7 +244,11 @@ CATALOG_DRIVES: Final = Feature("catalog drives", 7, ())
 LARGE_PAGES: Final = Feature("catalog pages of 16 KiB", 7, ())
 """Older releases could serve such a file, but their `backup` would misread its list of free pages."""
 
+REPLICATION_FALLBACKS: Final = Feature("replicas without encryption or locks", 7, ())
+"""The target option `may_drop`, which older releases would ignore. They may drop `Progress.dropped` and `Failure.is_final`."""
+
 FEATURES: Final = (
+    REPLICATION_FALLBACKS,
     LARGE_PAGES,
     CATALOG_DRIVES,
     SMALL_CLUSTERS,

@@ -32,6 +32,7 @@ _HOST: Final = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9_][A-Za-z0-9_.-]*)(?::
 _ACCOUNT: Final = "000000000000"
 _VALUE_CHARACTERS_MAX: Final = 64 * 1024
 _SWITCH: Final = ("on", "off")
+_PROTECTIONS: Final = ("kms", "encryption", "lock")
 
 
 class Option(NamedTuple):
@@ -175,6 +176,10 @@ KINDS: Final = {
                 "Comma-separated patterns of the remote buckets that rules may write to.",
                 "*",
             ),
+            Option(
+                "may_drop",
+                "Comma-separated protections that replicas may lose if the store lacks them: `kms`, `encryption` or `lock`.",
+            ),
             *_COMMON,
         ),
     ),
@@ -275,6 +280,8 @@ def check_target(target: Target) -> None:
             raise InvalidArgument(f"The option {option.name} of a {target.kind} target {problem}.")
     if target.kind == "s3":
         _check_credentials(target)
+        if not set(target.listed("may_drop")).issubset(_PROTECTIONS):
+            raise InvalidArgument(f"The option may_drop takes only {', '.join(_PROTECTIONS)}.")
 
 
 def _check_credentials(target: Target) -> None:

@@ -26,6 +26,9 @@ class OutboundError(Exception):
     if there was no complete response. `code`, `region` and `host_id` come from an S3 error, if it has them.
     """
 
+    server = ""
+    """The `Server` header of an S3 error."""
+
     def __init__(
         self,
         cause: str,

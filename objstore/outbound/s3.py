@@ -2,7 +2,8 @@
 
 Keys are bytes and are never normalized. Bodies are never decompressed, and redirects are never followed. Each method raises only
 `OutboundError`, or the exception of the caller's body iterator. The client repeats a request that was rejected for its region
-or for credentials that it could renew. All other retrying is up to the caller.
+or for credentials that it could renew. All other retrying is up to the caller, which passes optional parts of a request through
+`S3Client.fallbacks`.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
+from collections import defaultdict
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import cache, partial
@@ -26,8 +28,10 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.targets import Target
 from objstore.outbound.credentials import CredentialCache, Credentials, ProviderChain
 from objstore.outbound.errors import OutboundError, transport_error
+from objstore.outbound.fallbacks import Fallbacks
 from objstore.outbound.proxy import Proxy, proxy_for
-from objstore.outbound.regions import Route
+from objstore.outbound.regions import Route, region_of_host
+from objstore.outbound.rejections import CREDENTIAL_CODES
 from objstore.outbound.s3_response import Download, Response, entry_error, s3_error
 from objstore.outbound.tls import client_context
 from objstore.s3 import xml
@@ -49,9 +53,6 @@ Query: TypeAlias = Mapping[str, str | bytes]
 
 _SLOWEST_BYTES_PER_S: Final = 64 * 1024
 _UNSIGNED: Final = "UNSIGNED-PAYLOAD"
-_CREDENTIAL_CODES: Final = frozenset(
-    {"ExpiredToken", "InvalidAccessKeyId", "InvalidToken", "InvalidTokenId", "SignatureDoesNotMatch", "TokenRefreshRequired"}
-)  # fmt: skip
 _CORRECTIONS_MAX: Final = 3
 """One request can need new credentials, the endpoint's region, and then the bucket's region."""
 
@@ -136,9 +137,11 @@ class S3Client:
         self._signer: tuple[object, ClientSigner] | None = None
         self._keys = Credentials(endpoint.access_key, endpoint.secret_key, endpoint.session_token)
         self._chain = CredentialCache(endpoint.chain, clock, timeout_s) if endpoint.chain else None
-        self._first_route = Route(self.host, endpoint.region)
+        self._first_route = Route(self.host, region_of_host(self.host) or endpoint.region)
         self._routes: dict[str, Route] = {}
         self._proxy_for = cache(proxy_for)
+        self.fallbacks: Mapping[str, Fallbacks] = defaultdict(partial(Fallbacks, clock))
+        """By bucket."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -195,7 +198,9 @@ class S3Client:
         query = {"uploads": "", **(query or {})}
         response = await self.request("POST", bucket, key, query=query, headers=headers)
         upload_id = response.document("InitiateMultipartUploadResult").text_of("UploadId")
-        return upload_id or "", response.headers
+        if not upload_id:  # An abort without an ID could delete the object.
+            raise OutboundError(f"{self.host} opened an upload without an ID", retryable=True)
+        return upload_id, response.headers
 
     async def upload_part(
         self,
@@ -293,6 +298,7 @@ class S3Client:
             "",
             "IllegalLocationConstraintException",
             "PermanentRedirect",
+            "TemporaryRedirect",
         )
         if error.region:
             self._routes[request.bucket] = used.in_region(error.region)
@@ -304,7 +310,7 @@ class S3Client:
     async def _renew(self, used: Credentials, error: OutboundError) -> bool:
         """Return whether the error may be due to credentials that have been replaced."""
         is_bare = error.status in (400, 403) and not error.code  # A response to HEAD has no code.
-        if self._chain is None or not (is_bare or error.code in _CREDENTIAL_CODES):
+        if self._chain is None or not (is_bare or error.code in CREDENTIAL_CODES):
             return False
         error.retryable |= error.code == "ExpiredToken"
         return await self._chain.replace(used)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Final
@@ -11,6 +12,7 @@ import msgspec
 from objstore.lazy_imports import aiohttp
 from objstore.model.errors import ObjstoreError
 from objstore.outbound.errors import OutboundError, transport_error
+from objstore.outbound.regions import region_of_host
 from objstore.s3 import xml
 from objstore.s3.merge_batch import MergeOutcome
 
@@ -18,8 +20,12 @@ __all__ = ["Download", "Response", "entry_error", "s3_error"]
 
 _DOCUMENT_BYTES_MAX: Final = 32 * 1024 * 1024
 _RETRYABLE_CODES: Final = frozenset(
-    {"BadDigest", "IncompleteBody", "InternalError", "OperationAborted", "RequestTimeout", "SlowDown"}
-)  # fmt: skip
+    {
+        *("BadDigest", "IncompleteBody", "InternalError", "OperationAborted", "RequestTimeout"),
+        *("SlowDown", "RequestRateLimitExceeded", "ConnectionClosed", "ClientDisconnect"),
+    }
+)
+_EXPECTED_REGION: Final = re.compile(r"region .* expecting '([\w-]+)'")
 _HINTS: Final = {
     "ExpiredToken": "renew the session, or use an AWS profile that renews it",
     "InvalidAccessKeyId": "check the access key",
@@ -116,7 +122,9 @@ def s3_error(response: Response, host: str) -> OutboundError:
     cause = f"{host} responded with {status} {code}".rstrip()
     if message := " ".join(fields.get("Message", "").split())[:300].rstrip("."):
         cause += f": {message}"
-    region = response.headers.get("x-amz-bucket-region") or fields.get("Region", "")
+    if status == 403 and "cap exceeded" in message.lower():
+        code = "QuotaExceeded"  # Backblaze B2 reports its spending caps as AccessDenied.
+    region = _named_region(response, fields)
     if region and (status == 301 or code == "AuthorizationHeaderMalformed"):
         cause += f"; use the region {region[:50]} and its endpoint"
     elif 300 <= status < 400:
@@ -126,11 +134,25 @@ def s3_error(response: Response, host: str) -> OutboundError:
     retryable = (
         (status >= 500 and status != 501) or status in (408, 429) or code in _RETRYABLE_CODES
     )
-    return OutboundError(
+    error = OutboundError(
         cause,
         retryable=retryable,
         status=status,
         code=code,
         region=region,
-        host_id=fields.get("HostId", ""),
+        host_id=fields.get("HostId") or response.headers.get("x-amz-id-2", ""),
     )
+    error.server = response.headers.get("server", "")
+    return error
+
+
+def _named_region(response: Response, fields: dict[str, str]) -> str:
+    """Return the region that an error asks for. Some stores name it only in the message, or as part of an address."""
+    if region := response.headers.get("x-amz-bucket-region") or fields.get("Region"):
+        return region
+    if fields.get("Code") == "InvalidRegionName":  # Cloudflare R2 has no regions.
+        return "auto"
+    if expected := _EXPECTED_REGION.search(fields.get("Message", "")[:300]):
+        return expected[1]
+    address = response.headers.get("location") or fields.get("Endpoint", "")
+    return region_of_host(address.partition("://")[2].partition("/")[0] or address[:300])

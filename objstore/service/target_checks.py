@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 from objstore.model.instant import Clock
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.fallbacks import Extra, Omitted
+from objstore.outbound.rejections import is_denied
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
 from objstore.s3.events import encode_test_event
 
 __all__ = ["probe_target", "target_problem"]
+
+_PAGE_SIZE: Final = Extra("max-buckets", "all buckets are listed")
 
 
 async def target_problem(target: Target, clock: Clock, *, sends: bool, timeout_s: float) -> str:
@@ -41,8 +46,12 @@ async def probe_target(
 
 async def _list_buckets(target: Target, clock: Clock) -> None:
     async with S3Client(S3Endpoint.of_target(target), clock) as client:
+
+        async def send(omitted: Omitted) -> None:
+            await client.request("GET", query={} if omitted else {"max-buckets": "1"})
+
         try:
-            await client.request("GET", query={"max-buckets": "1"})
+            await client.fallbacks[""].attempt([_PAGE_SIZE], send)
         except OutboundError as error:
-            if error.code != "AccessDenied":  # Valid keys may be limited to one bucket.
+            if not (error.code and is_denied(error)):  # Valid keys may be limited to one bucket.
                 raise

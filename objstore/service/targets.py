@@ -14,7 +14,7 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.iam.records import account_id_of, account_named
 from objstore.iam.sealing import Sealer
 from objstore.model.errors import Corrupt
-from objstore.model.features import OUTBOUND_TARGETS, TARGET_GRANTS
+from objstore.model.features import OUTBOUND_TARGETS, REPLICATION_FALLBACKS, TARGET_GRANTS
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target, check_target, target_name
@@ -81,7 +81,9 @@ class TargetRegistry:
         if old is not None and old.option("accounts"):  # Omitting the option withdraws the grants.
             target = msgspec.structs.replace(target, options={"accounts": ROOT} | target.options)
         is_newer = target.options.keys() & _LEVEL_3_OPTIONS
-        await FeatureGate(self._control).require(TARGET_GRANTS if is_newer else OUTBOUND_TARGETS)
+        feature = TARGET_GRANTS if is_newer else OUTBOUND_TARGETS
+        feature = REPLICATION_FALLBACKS if "may_drop" in target.options else feature
+        await FeatureGate(self._control).require(feature)
         key = TARGETS + target.name
         value = _SEALED.encode(self._sealer.seal(msgspec.json.encode(target).decode(), key))
         expected = None if replace else 0

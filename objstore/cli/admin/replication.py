@@ -68,12 +68,12 @@ def _path(bucket: str) -> str:
 async def status(client: api.Client, bucket: str, *, is_json: bool) -> int:
     report = await api.get(client, api.ReplicationReport, _path(bucket))
     destinations = report.destinations
-    lines = [line for one in destinations for line in _status_lines(one)]
+    lines = [line for one in destinations for line in _status_lines(bucket, one)]
     echo_response(report, lines or ["The bucket has no replication rules."], is_json=is_json)
     return int(any(one.error or one.failed or one.catalog_error for one in destinations))
 
 
-def _status_lines(one: api.DestinationStatus) -> Iterator[str]:
+def _status_lines(bucket: str, one: api.DestinationStatus) -> Iterator[str]:
     name = f"{one.name} (paused)" if one.is_paused else one.name
     yield f"{name}: {counted(one.backlog, 'change')} waiting, {one.lag_seconds:.0f} s behind, {one.failed:,} failed"
     if one.is_scanning and one.is_paused:
@@ -86,8 +86,13 @@ def _status_lines(one: api.DestinationStatus) -> Iterator[str]:
         yield f"  The Iceberg catalog is missing or stale: {with_store(one.catalog_error or 'it follows its files')}"
     if one.lost_deletes:
         yield f"  Up to {counted(one.lost_deletes, 'version deletion')} will not be sent. `replication verify` lists them."
+    for dropped in one.dropped:
+        yield f"  Sent {counted(dropped.count, 'change')} without {dropped.name}: {dropped.effect}"
     for failure in one.failures:
-        yield f"  {failure.operation} {failure.key} ({failure.version_id}): {failure.cause}"
+        note = ", not retried" if failure.is_final else ""
+        yield f"  {failure.operation} {failure.key} ({failure.version_id}{note}): {failure.cause}"
+    if any(failure.is_final for failure in one.failures):
+        yield f"  After you have corrected the cause, retry with `{suggest('replication resync', bucket)}`."
 
 
 @admin_command(

@@ -84,17 +84,23 @@ async def list_targets(client: api.Client, *, is_json: bool) -> None:
 @admin_command(
     target,
     "test",
-    "Send a test event to a target, or check the keys of an S3 target.\n\nExit code: 0 accepted; 1 failed.",
+    "Send a test event to a target, or try the requests of replication on an S3 target.\n\n"
+    "It stores no object there, and names what the replicas will lack. Exit code: 0 accepted; 1 failed.",
     "target test thumbnails",
+    "target test site-b --bucket photos",
     reads=True,
 )
 @click.argument("name")
-async def test(client: api.Client, name: str, *, is_json: bool) -> int:
-    result = await api.post(client, api.TargetTest, f"targets/{quote(name, safe='')}/test")
+@click.option(
+    "--bucket", metavar="BUCKET", help="Remote bucket to try.  [default: those of the rules]"
+)
+async def test(client: api.Client, name: str, bucket: str | None, *, is_json: bool) -> int:
+    body = {"bucket": bucket} if bucket else {}
+    result = await api.post(client, api.TargetTest, f"targets/{quote(name, safe='')}/test", **body)
     echo_response(result, (), is_json=is_json)
     echo(f"{name}: {result.error or 'OK'}", err=is_json or not result.is_ok)
-    if result.warning:
-        echo(f"Warning: {result.warning}.", err=True)
+    for warning in filter(None, result.warnings or [result.warning]):
+        echo(f"Warning: {warning}.", err=True)
     return int(not result.is_ok)
 
 
