@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 import shlex
-import time
 from contextlib import contextmanager
 
 import pytest
 
+from objstore.clock import SystemClock
 from objstore.drives.last_backup import encode_time, write_last_backup
 from objstore.model.backup_result import BackupResult
 from objstore.storage.layout import LAST_BACKUP_NAME
@@ -51,7 +51,7 @@ def page(browser, store):
 
 
 def record(store, outcome, *, age_ms=0, **fields):
-    finished = int(time.time() * 1000) - age_ms
+    finished = SystemClock().now() - age_ms
     result = BackupResult(outcome=outcome, finished=finished, **fields)
     write_last_backup(store.directories, result)
     return result
@@ -79,7 +79,7 @@ def test_the_page_follows_the_results(page, store):
     control(page, "backup-state.overdue").click()
     page.get_by_role("heading", name=text("backups.set-up")).wait_for()
 
-    earlier = encode_time(int(time.time() * 1000) - DAY_MS // 2)
+    earlier = encode_time(SystemClock().now() - DAY_MS // 2)
     (store.directories[0] / LAST_BACKUP_NAME).write_bytes(earlier)
     page.reload()
     page.get_by_text(text("backups.no-details")).wait_for()
