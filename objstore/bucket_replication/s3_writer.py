@@ -3,6 +3,8 @@
 Plain S3 cannot name the ID or date of a new version, so the order of arrival decides which version is current. Its writer
 therefore sends an earlier version only in log order, never in a scan or a retry. MinIO accepts both, and gets whole histories.
 
+Optional headers and calls fall back (`objstore.bucket_replication.extras`), and the item records what it was sent without.
+
 An object that is already there counts as the replica only if its content and metadata match. Otherwise the version is sent again.
 """
 
@@ -102,7 +104,7 @@ class S3Writer(Writer):
             try:
                 await self._send(item)
             except OutboundError as error:
-                item.is_final = is_final(error)
+                item.is_final |= is_final(error)
                 if is_denied(error) and not await probe_bucket(self._client, self._remote):
                     error.code = BUCKET_DENIED  # Only the success of other objects can tell.
                 raise
@@ -202,21 +204,27 @@ class S3Writer(Writer):
         if not is_small(version):
             headers = await self._after_trial(item, headers)
         upload = partial(self._upload_body, item, identity, query)
-        receipt, omitted = await self._negotiation.send(
-            version.key, headers, upload, is_cheap=is_small(version)
-        )
+        # A large body gets one more chance, because a trial has just shown that the keys may write.
+        is_last = not is_small(version) and _has_failed(version)
+        try:
+            receipt, omitted = await self._negotiation.send(
+                version.key, headers, upload, is_cheap=is_small(version)
+            )
+        except OutboundError as error:
+            item.is_final = is_last and not (error.retryable or is_outage(error))
+            raise
         item.note(omitted)
         if query and receipt.version_id != query["versionId"]:
             await self._require_version(version.key, query)
         if not receipt.has_expected_etags and await self._read_back(version, query) is False:
             cause = "the destination acknowledged the object, but returns other content"
+            item.is_final = is_last
             raise OutboundError(cause, retryable=True)
         await self._check_kept(item, extras.without(headers, omitted))
 
     async def _after_trial(self, item: Item, headers: dict[str, str]) -> dict[str, str]:
         """Return the headers that the store accepts, so that a large body is not sent in vain."""
-        has_failed = bool((item.version.origin or NO_ORIGIN).failed)
-        if self._negotiation.is_settled(headers) and not has_failed:
+        if self._negotiation.is_settled(headers) and not _has_failed(item.version):
             return headers
         try:
             omitted = await self._negotiation.trial(item.version.key, headers)
@@ -359,6 +367,10 @@ class MinioWriter(S3Writer):
             if is_outage(error):
                 raise
         await self._client.request("DELETE", self._remote, item.version.key, query=query)
+
+
+def _has_failed(version: ObjectVersion) -> bool:
+    return bool((version.origin or NO_ORIGIN).failed)
 
 
 def _is_weaker(found: Headers, retention: Retention) -> bool:

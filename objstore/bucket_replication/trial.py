@@ -140,7 +140,7 @@ class Trial:
         if not store.is_versioned:
             verb = "may have" if store.is_versioned is None else "has"
             self.warnings.append(
-                f"the destination {verb} no versioning, so a replica replaces the previous one for good"
+                f"the destination {verb} no versioning, so a replica replaces the previous one permanently"
             )
         if not self._plan.markers:
             return

@@ -187,6 +187,7 @@ def test_uneven_parts_arrive(connect, habits):
     assert not link.cloud.uploads
 
 
+@pytest.mark.system
 def test_a_final_rejection_is_not_sent_again(site, connect):
     def reject(request):
         if request.method == "PUT" and request.key.startswith("never"):
@@ -205,6 +206,14 @@ def test_a_final_rejection_is_not_sent_again(site, connect):
     run_command(site, "resync", link.bucket)
     link.settle()
     assert status(link.s3, link.bucket, "never") == "COMPLETED"
+
+
+def test_a_large_body_is_sent_in_vain_at_most_twice(connect):
+    locked = rejection(403, "ObjectLockedByBucketPolicy")
+    link = connect(R2, intercept=lambda r: locked if r.method == "PUT" else None)
+    link.put("k", bytes(MIB))
+    wait_until(lambda: link.settle(failed=1)["failures"][0]["is_final"], "a final failure")
+    assert link.cloud.received("k") == 2 * MIB
 
 
 def test_a_new_version_ends_a_final_failure(connect):

@@ -379,6 +379,7 @@ def test_markers_and_headers_that_minio_drops_are_failures(sites, tmp_path):
         bucket = new_bucket(one, two)
         set_target(sites.a, "minio", minio)
         replicate(one, bucket, "minio")
+        assert admin(sites.a, "targets/minio/test", {})["is_ok"]
         one.put_object(Bucket=bucket, Key="tmp/deleted", Expires="2090-01-01")
         one.put_object(Bucket=bucket, Key="link", Body=b"data", WebsiteRedirectLocation="/a")
         (failure,) = wait_for_delivery(sites.a, bucket, failed=1)["failures"]
