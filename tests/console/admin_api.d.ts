@@ -245,6 +245,7 @@ declare namespace Api {
     is_paused: boolean;
     catalog: "" | "current" | "waiting";
     catalog_error: string;
+    dropped: Array<DroppedAttribute>;
   };
   type Drive = {
     slot: string;
@@ -262,6 +263,11 @@ declare namespace Api {
     next_step: string;
     slowness: string;
     role: "catalog" | "data";
+  };
+  type DroppedAttribute = {
+    name: string;
+    effect: string;
+    count: number;
   };
   type Error = {
     code: string;
@@ -909,6 +915,7 @@ declare namespace Api {
     cause: string;
     attempts: number;
     since: number;
+    is_final: boolean;
   };
   type ReplicationReport = {
     destinations: Array<DestinationStatus>;
@@ -1320,6 +1327,11 @@ declare namespace Api {
     is_ok: boolean;
     error: string;
     warning: string;
+    warnings: Array<string>;
+  };
+  type TargetTestRequest = {
+    name: string;
+    bucket?: string;
   };
   type Targets = {
     targets: Array<TargetStatus>;
