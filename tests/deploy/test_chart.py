@@ -34,6 +34,7 @@ EVERYTHING = (
     *SETUP,
     *CLUSTER,
     *BACKUP,
+    "backup.excludeBuckets={cache}",
     *CATALOG,
     *("rootKeys.existingSecret=root", "tls.existingSecret=tls", "gateways.enabled=true"),
     *("persistence.drives=2", "persistence.storageClass=fast", "service.type=LoadBalancer"),
@@ -57,6 +58,34 @@ def render(*values, chart=CHART, release="objstore"):
     return subprocess.run(
         command, env=RARE_COLLECTIONS, capture_output=True, text=True, check=False
     )
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("values", "known", "expected"),
+    [
+        ((), "--one-copy", "/data/0 --progress --one-copy"),
+        (("backup.oneCopy=null",), "--one-copy", "/data/0 --progress --one-copy"),
+        (("backup.oneCopy=false",), "--one-copy", "/data/0 --progress"),
+        ((), "--keep", "/data/0"),
+        (
+            (*CLUSTER, "backup.excludeBuckets={a,b}"),
+            "--one-copy",
+            "--exclude-bucket=a --exclude-bucket=b --progress --one-copy",
+        ),
+    ],
+)
+def test_the_backup_job_uses_the_options_that_its_image_has(tmp_path, values, known, expected):
+    """`helm upgrade --reuse-values` leaves `oneCopy` unset."""
+    stand_in = tmp_path / "objstore-node"
+    stand_in.write_text(f'#!/bin/sh\nif [ "$2" = --help ]; then echo {known}; else echo "$@"; fi\n')
+    stand_in.chmod(0o755)
+    documents = yaml.safe_load_all(render(*BACKUP, *values).stdout)
+    [job] = [one["spec"]["jobTemplate"] for one in documents if one and one["kind"] == "CronJob"]
+    [container] = job["spec"]["template"]["spec"]["containers"]
+    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    lines = subprocess.check_output(container["args"], env=variables, text=True).splitlines()
+    assert lines[-1] == f"backup --to=/backup/objstore --keep=14 {expected}"
 
 
 @pytest.fixture(scope="module")

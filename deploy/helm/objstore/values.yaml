@@ -112,6 +112,11 @@ backup:
   # The longest time between two runs of the schedule. It sets backup_interval_s, with which a missed backup is reported.
   interval: 1d
   keep: 14
+  # Save one copy of everything. With false, the backup of one node has the shards and the catalog of every drive. A cluster's
+  # backup always has one copy.
+  oneCopy: true
+  # Buckets to leave out, such as [cache]. This implies oneCopy, and needs an image after 0.5.0.
+  excludeBuckets: []
   # A run is stopped after this time, so that one that hangs does not block the next.
   deadlineSeconds: 72000
   # More options, such as [--verify-percent, "10"].

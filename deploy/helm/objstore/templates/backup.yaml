@@ -37,24 +37,31 @@ spec:
           containers:
             - {{ include "objstore.program" . | indent 14 | trim }}
               args:
-                {{- if $isCluster }}
                 - sh
                 - -c
-                # Any node that responds will do.
                 - |
+                  {{- if $isCluster }}
+                  # Any node that responds will do.
                   export OBJSTORE_CLUSTER_SECRET_FILE=/etc/objstore/cluster/cluster.key
                   for pod in {{ until (int .Values.storage.nodes) | join " " }}; do
                     export OBJSTORE_PEER_ADDRESS={{ $name }}-$pod.{{ include "objstore.peerDomain" . }}:9002
                     objstore-node cluster status
                     [ $? -ge 2 ] || break
                   done
+                  {{- end }}
+                  # Images up to 0.5.0 lack these options.
+                  if objstore-node backup --help | grep -q -e --one-copy; then
+                    set -- "$@" --progress{{ if dig "oneCopy" true $backup }} --one-copy{{ end }}
+                  fi
                   exec objstore-node "$0" "$@"
-                {{- end }}
                 - backup
                 - --to=/backup/{{ $name }}
                 - --keep={{ int $backup.keep }}
                 {{- range $drives }}
                 - {{ .argument }}
+                {{- end }}
+                {{- range $backup.excludeBuckets }}
+                - {{ printf "--exclude-bucket=%s" . | quote }}
                 {{- end }}
                 {{- range $backup.extraArgs }}
                 - {{ quote . }}
