@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import shutil
 from contextlib import contextmanager
 
 import pytest
@@ -15,8 +16,9 @@ from objstore.storage.layout import LAST_BACKUP_NAME
 from objstore.testing import S3Server
 from objstore.testing.ports import free_port, give_back
 from tests.console.conftest import root_cookies, sign_in, watched
-from tests.console.controls import control, text
+from tests.console.controls import TEXTS, control, text
 from tests.console.test_appearance import NARROWEST, faults
+from tests.kit.machines.fork_server import run_program
 
 DAY_MS = 86_400_000
 MARKUP = "photos/<img src=x onerror=alert(1)>: no shard is readable"
@@ -104,6 +106,58 @@ def test_the_page_follows_the_results(page, store):
     page.get_by_text(text("backups.restore.excluded")).wait_for()
     page.set_viewport_size({"width": NARROWEST, "height": 640})
     assert faults(Axe(), page) == []
+
+
+def test_the_copied_commands_back_up_and_restore(page, store, tmp_path):
+    def run(words, **variables):
+        done = run_program(words[1:], {"XDG_STATE_HOME": str(tmp_path), **variables})
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def fill(key, value, shown):
+        page.get_by_label(TEXTS[key], exact=True).fill(value)
+        page.locator(".command", has_text=shown).first.wait_for()
+
+    def keys(server):
+        return [one["Key"] for one in server.client().list_objects_v2(Bucket="box")["Contents"]]
+
+    s3 = store.client()
+    for bucket in ("box", "cache"):
+        s3.create_bucket(Bucket=bucket)
+    for key in ("it's/1", "other"):
+        s3.put_object(Bucket="box", Key=key, Body=bytes(300_000))
+    fill("backups.to", str(tmp_path / "my backups"), "my backups")
+    fill("backups.exclude", "cache", "--exclude-bucket")
+    run(copied(page, "backups.set-up"))
+    page.reload()
+    page.get_by_text(text("backup-state.current")).wait_for()
+    assert (fact(page, "backups.buckets"), fact(page, "backups.excluded")) == ("1", "cache")
+    assert text("backups.form.one-copy").fullmatch(fact(page, "backups.form"))
+
+    for key in keys(store):
+        s3.delete_object(Bucket="box", Key=key)
+    fill("bucket", "box", "--bucket box")
+    fill("prefix", "it's/", "--prefix")
+    fill("backups.scratch", str(tmp_path / "a part"), "a part")
+    extract, serve, import_ = (copied(page, "backups.step", number=at) for at in (1, 2, 3))
+    run(extract)
+    assert serve[1:4] == ["serve", str(tmp_path / "a part"), "--address"]
+    with S3Server(serve[2], syncs=False) as part:  # The ports of the page may be in use.
+        import_[2] = import_[2].replace(f"http://{serve[4]}", part.endpoint_url)
+        source = {"SOURCE_ACCESS_KEY": part.access_key, "SOURCE_SECRET_KEY": part.secret_key}
+        destination = {
+            "DESTINATION_ACCESS_KEY": store.access_key,
+            "DESTINATION_SECRET_KEY": store.secret_key,
+        }
+        run(import_, **source, **destination)
+    assert keys(store) == ["it's/1"]
+
+    restore = copied(page, "backups.restore.store")
+    store.stop()
+    for directory in store.directories:
+        shutil.rmtree(directory)
+    run(restore)
+    with S3Server(store.directories, syncs=False) as restored:
+        assert keys(restored) == ["it's/1", "other"]
 
 
 def test_a_monitoring_user_sees_no_object_keys(browser, store):
