@@ -167,7 +167,7 @@ _LAZY_COMMANDS: Final = {
     "review-minio": "review_minio",
     "install-minio": "minio",
     "reports": "admin.reports",
-    "restore": "backup",
+    "restore": "restore",
     "resume": "admin.jobs",
     "warehouse": "admin.warehouse",
 }

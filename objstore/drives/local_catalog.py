@@ -83,7 +83,7 @@ class NodeReplicas(ReplicaStores):
             )
         }
         is_new = all(data_dir.drive_id in fresh for data_dir in data_dirs)
-        await self._bootstrap(data_dirs, stores, is_new=is_new)
+        await self.bootstrap([data_dir.drive_id for data_dir in data_dirs], stores, is_new=is_new)
         for store in stores.values():
             self.coordinator.add(store)
         await self.coordinator.open()
@@ -148,9 +148,9 @@ class NodeReplicas(ReplicaStores):
         self.catalog.close()
         await super().close()
 
-    async def _bootstrap(
+    async def bootstrap(
         self,
-        data_dirs: Sequence[DataDirectory],
+        drives: Sequence[DriveId],
         stores: dict[DriveId, ReplicaStore],
         *,
         is_new: bool,
@@ -169,12 +169,12 @@ class NodeReplicas(ReplicaStores):
             if ring is not None
         }
         if self.sole_drive is not None and not is_new:
-            initial = dict.fromkeys(initial, Membership((ReplicaId(data_dirs[0].drive_id),)))
-        for data_dir in data_dirs:
-            store = stores.get(data_dir.drive_id)
+            initial = dict.fromkeys(initial, Membership((ReplicaId(drives[0]),)))
+        for drive in drives:
+            store = stores.get(drive)
             left = [] if store is None else store.reader.partitions()
             for partition in left:
-                initial[partition] = Membership((ReplicaId(data_dir.drive_id),))
+                initial[partition] = Membership((ReplicaId(drive),))
         for drive, store in stores.items():
             local = {p: m for p, m in initial.items() if m.is_voter(ReplicaId(drive))}
             await store.bootstrap(local)

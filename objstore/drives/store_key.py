@@ -91,6 +91,8 @@ class KeyReport(NamedTuple):
 
     problems: list[str]
     is_lost: bool = False
+    intact: Path | None = None
+    """A file that has the correct key."""
 
 
 async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
@@ -188,7 +190,8 @@ def inspect_store_key(control_file: Path, directories: Sequence[Path]) -> KeyRep
     bad = [
         c for c in copies if (key is None or c.key != key) and (recorded or c.problem != _MISSING)
     ]
-    return KeyReport([f"{copy!r}; the next start replaces it" for copy in bad])
+    intact = next((copy.path for copy in copies if key is not None and copy.key == key), None)
+    return KeyReport([f"{copy!r}; the next start replaces it" for copy in bad], intact=intact)
 
 
 def read_store_keys(directories: Iterable[Path]) -> list[Secret]:

@@ -7,7 +7,7 @@ back before it is purged. Shards written after their directory was copied are lo
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -51,8 +51,12 @@ def missing_objects(
     drives: Mapping[DriveId, Path],
     slots: Mapping[DriveId, Path],
     applied: Mapping[DriveId, Mapping[PartitionId, int]] | None = None,
+    on_readable: Callable[[int], None] = lambda _: None,
 ) -> Losses:
-    """Like `repair_copy`, for directories given by drive ID and by ring slot. See `catalog_walks` for `applied`."""
+    """Like `repair_copy`, for directories given by drive ID and by ring slot. See `catalog_walks` for `applied`.
+
+    `on_readable` gets the number of spare shards of each extent that has enough.
+    """
 
     def find(slot: DriveId, shard_id: ShardId) -> None:
         path = shard_path(slots[slot], shard_id)
@@ -67,6 +71,8 @@ def missing_objects(
     def is_there(extent: Extent) -> bool:
         check = ExtentCheck(extent, layout.data)
         check.run(findings, find)
+        if check.is_readable:
+            on_readable(check.spare_shards)
         return check.is_readable
 
     findings = {slot: DriveFindings() for slot in slots}

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -30,10 +30,11 @@ from objstore.sqlite.file import OBSTACLES, open_reader
 from objstore.sqlite.long_read import LongReadStopped, long_read
 from objstore.sqlite.prefetch import prefetching_vfs
 
-__all__ = ["DatabaseCheck", "check_databases"]
+__all__ = ["DatabaseCheck", "check_databases", "versions_count"]
 
 _BATCH: Final = 1_000
 _CURSORS: Final = "SELECT partition, applied FROM partitions WHERE partition>=0"
+_VERSIONS: Final = "SELECT sum(versions + delete_markers) FROM shards WHERE partition>=0"
 _UNAPPLIED: Final = "SELECT payload FROM replica_log WHERE partition=? AND entry>? AND kind=?"
 
 
@@ -70,13 +71,20 @@ class _Replica:
         self.owners.setdefault(damage.owner, damage.cause)
 
 
-def check_databases(layout: StoreLayout, directories: Mapping[DriveId, Path]) -> DatabaseCheck:
-    """Verify the catalog and the control store in each directory that has them. Blocks, and changes nothing."""
+def check_databases(
+    layout: StoreLayout,
+    directories: Mapping[DriveId, Path],
+    on_versions: Callable[[int], None] = lambda _: None,
+) -> DatabaseCheck:
+    """Verify the catalog and the control store in each directory that has them. Blocks, and changes nothing.
+
+    The numbers that `on_versions` gets add up to `versions_count`.
+    """
     result = DatabaseCheck()
     partitions: dict[PartitionId, dict[DriveId, _Replica]] = {}
     for drive, path in _files(directories, CATALOG_FILE_NAME).items():
         try:
-            replicas, cause, is_finished = _read_catalog(path, layout)
+            replicas, cause, is_finished = _read_catalog(path, layout, on_versions)
         except OBSTACLES as error:
             raise StartupError(f"{path} cannot be checked: {error}") from error
         except READ_ERRORS as error:
@@ -100,6 +108,15 @@ def check_databases(layout: StoreLayout, directories: Mapping[DriveId, Path]) ->
     result.damaged |= {(drive, CONTROL_FILE_NAME): cause for drive, cause in faults.items()}
     result.has_unknown_loss |= 2 * len(faults) >= len(controls)
     return result
+
+
+def versions_count(directories: Iterable[Path]) -> int:
+    """Return the number of object versions in all readable catalog files of these directories, by their counters. Blocks."""
+    count = 0
+    for path in filter(Path.exists, (directory / CATALOG_FILE_NAME for directory in directories)):
+        with suppress(*READ_ERRORS), closing(open_catalog_reader(path)) as connection:
+            count += int(connection.execute(_VERSIONS).get or 0)
+    return count
 
 
 def _files(directories: Mapping[DriveId, Path], name: str) -> dict[DriveId, Path]:
@@ -136,7 +153,9 @@ def _choose_replicas(
         result.has_unknown_loss |= None in owners
 
 
-def _read_catalog(path: Path, layout: StoreLayout) -> tuple[dict[PartitionId, _Replica], str, bool]:
+def _read_catalog(
+    path: Path, layout: StoreLayout, on_versions: Callable[[int], None]
+) -> tuple[dict[PartitionId, _Replica], str, bool]:
     """Return the replicas in a catalog file, the fault of its structure, and whether every step ran to its end."""
     structure, is_finished = "", False
     walker = open_catalog_reader(path, vfs=prefetching_vfs(path))
@@ -152,7 +171,7 @@ def _read_catalog(path: Path, layout: StoreLayout) -> tuple[dict[PartitionId, _R
             if structure:
                 replica.add(DamagedRow(structure))
             try:
-                for finding in scan_partition(connection, partition):
+                for finding in scan_partition(connection, partition, on_versions=on_versions):
                     if isinstance(finding, DamagedRow):
                         replica.add(finding)
             except LongReadStopped:

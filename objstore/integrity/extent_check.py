@@ -125,9 +125,14 @@ class ExtentCheck:
             self._faults.append((drive, place.shard, error))
 
     @property
+    def spare_shards(self) -> int:
+        """How many more shards every block can lose. Negative if one has too few."""
+        scheme, blocks = self._extent.scheme, range(self._extent.blocks_count)
+        return min((self._intact[block] - scheme.k for block in blocks), default=scheme.m)
+
+    @property
     def is_readable(self) -> bool:
-        extent = self._extent
-        return all(self._intact[block] >= extent.scheme.k for block in range(extent.blocks_count))
+        return self.spare_shards >= 0
 
     @property
     def has_faults(self) -> bool:

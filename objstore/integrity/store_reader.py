@@ -28,6 +28,7 @@ from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import require_readable
 from objstore.drives.labels import of_main_store
+from objstore.integrity.extent_check import in_disk_order
 from objstore.integrity.remedies import (
     NO_CATALOG_STEP,
     NO_MAJORITY_STEP,
@@ -63,6 +64,7 @@ __all__ = [
     "StoreLayout",
     "catalog_walks",
     "find_losses",
+    "intact_extents",
     "is_blank",
     "object_name",
     "read_layout",
@@ -269,15 +271,21 @@ class CatalogWalk:
     def _applied(self) -> Iterator[Extent]:
         with closing(open_catalog_reader(self.path, vfs=prefetching_vfs(self.path))) as connection:
             for partition in self.partitions:
-                try:
-                    yield from _extents_in(connection, partition)
-                except (Corrupt, apsw.CorruptError, ValueError, TypeError):
-                    yield from self._salvaged(partition)
+                yield from intact_extents(connection, partition)
 
-    def _salvaged(self, partition: PartitionId) -> Iterator[Extent]:
-        """Yield the extents of the intact rows of a damaged partition; `check_databases` reports the other rows."""
-        with closing(open_catalog_reader(self.path)) as connection, suppress(LongReadStopped):
-            yield from (f for f in scan_partition(connection, partition) if isinstance(f, Extent))
+
+def intact_extents(connection: apsw.Connection, partition: PartitionId) -> Iterator[Extent]:
+    """Yield the extents of a partition, some of them twice. Damaged rows are skipped; `check_databases` reports them."""
+    try:
+        yield from _extents_in(connection, partition)
+    except (Corrupt, apsw.CorruptError, ValueError, TypeError):
+        with (
+            closing(open_catalog_reader(Path(connection.filename))) as scanner,
+            suppress(LongReadStopped),
+        ):
+            yield from (
+                one for one in scan_partition(scanner, partition) if isinstance(one, Extent)
+            )
 
 
 def _extents_in(connection: apsw.Connection, partition: PartitionId) -> Iterator[Extent]:
@@ -314,7 +322,8 @@ def catalog_walks(
 def find_losses(
     walks: Iterable[CatalogWalk], layout: StoreLayout, is_readable: Callable[[Extent], bool]
 ) -> Losses:
-    return sum((walk.losses(layout, is_readable) for walk in walks), Losses())
+    """Call `is_readable` for all extents, in the order of their files on the disk."""
+    return sum((walk.losses(layout, is_readable, in_disk_order) for walk in walks), Losses())
 
 
 def _applied_in(path: Path) -> dict[PartitionId, int]:

@@ -45,7 +45,7 @@ from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.tasks import shielded
 
-__all__ = ["ExtentWriter", "lives_of", "replaced_shards"]
+__all__ = ["ExtentWriter", "lives_of", "make_shards", "replaced_shards"]
 
 _BLOCKS_AHEAD_MAX: Final = 2
 _AHEAD_BYTES_MAX: Final = 16 * MIB
@@ -202,7 +202,7 @@ class ExtentWriter:
         name = block_id(extent.data_id, extent.part, block)
         homes = self._homes.homes(name, extent.ring_version, extent.scheme.width)
         remote = {n for n, at in enumerate(homes) if isinstance(self._drives.get(at), RemoteDrive)}
-        make = partial(_make_shards, extent, block, data, remote)
+        make = partial(make_shards, extent, block, data, remote)
         if extent.scheme.k > 1 and len(data) >= CODING_THREAD_BYTES_MIN:
             shards = await in_coding_thread(make)
         else:
@@ -288,7 +288,8 @@ def replaced_shards(
     return [(shard, place) for shard, place in places if place is not None and place in slots]
 
 
-def _make_shards(extent: Extent, block: int, data: Buffer, remote: set[int]) -> list[NewShard]:
+def make_shards(extent: Extent, block: int, data: Buffer, remote: set[int]) -> list[NewShard]:
+    """Encode a block. The shards with the numbers in `remote` will be sent to other nodes."""
     scheme = extent.scheme
     payloads = encode(scheme, data, BUFFERS.take, remote)
     checksum = xxhash.xxh3_64_digest(data) if scheme.k > 1 else bytes(8)

@@ -14,7 +14,7 @@ from objstore.model.objects import Extent, Misplaced
 from objstore.replication.background import Pending
 from objstore.storage import Buffer
 
-__all__ = ["CopySource", "Upload", "transformed"]
+__all__ = ["CopySource", "Upload", "copied_origin", "transformed"]
 
 
 class CopySource(NamedTuple):
@@ -22,7 +22,7 @@ class CopySource(NamedTuple):
 
     extent: Extent
     cluster_id: str
-    """Salts the IDs of copies. A cluster backup changes layouts but not IDs, so a restored store must derive different IDs."""
+    """Salts the IDs of copies. A restore can change layouts without changing IDs, so its store must derive different IDs."""
 
 
 class Upload:
@@ -31,7 +31,8 @@ class Upload:
     def __init__(self, blank: Extent, copy_of: CopySource | None, fallbacks_count: int = 0) -> None:
         self.blank = blank
         if copy_of is not None:
-            self.blank = msgspec.structs.replace(blank, data_id=_copy_id(copy_of, blank))
+            data_id = linked_data_id(blank.data_id, *copied_origin(copy_of, blank))
+            self.blank = msgspec.structs.replace(blank, data_id=data_id)
         self.fallbacks_count = fallbacks_count
         """The number of schemes that are left to try if this one fails."""
         self.has_failed = False
@@ -86,16 +87,16 @@ def transformed(extent: Extent, size: int, digest: bytes) -> Extent:
     )
 
 
-def _copy_id(copy_of: CopySource, copy: Extent) -> DataId:
-    """Return a linked ID for the bytes of a source in the layout of `copy` (`docs/formats/shard.md`).
+def copied_origin(copy_of: CopySource, copy: Extent) -> tuple[DataId, int]:
+    """Return the origin of the bytes of a source in the layout of `copy` (`docs/formats/shard.md`).
 
-    The ID's origin depends only on the first write of the data and on that layout. Copies of all extents that share the data
-    therefore get the same drives and identical files, which the drives store once.
+    It depends only on the first write of the data and on that layout. Copies of all extents that share the data therefore get
+    the same drives and identical files, which the drives store once.
     """
     source, salt = copy_of
     origin, part = origin_of(source.data_id, source.part)
     number = int.from_bytes(origin) ^ _layout_tag(source, salt) ^ _layout_tag(copy, salt)
-    return linked_data_id(copy.data_id, DataId(number.to_bytes(len(origin))), part)
+    return DataId(number.to_bytes(len(origin))), part
 
 
 def _layout_tag(extent: Extent, cluster_id: str) -> int:

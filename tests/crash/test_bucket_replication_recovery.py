@@ -13,6 +13,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.restore import restore_backup
 from objstore.testing import S3Server
 from tests.kit.clients.bucket_replication import (
@@ -108,7 +109,7 @@ def test_a_restored_site_sends_its_backlog_and_is_refilled_by_a_resync(tmp_path)
             wait_until(lambda: status(one, bucket, "sent") == "COMPLETED", "the first replica")
             peer.stop()
             one.put_object(Bucket=bucket, Key="waiting", Body=os.urandom(300_000))
-            backup = create_backup([tmp_path / "a"], tmp_path / "backup")
+            backup = create_backup([tmp_path / "a"], Request(tmp_path / "backup"))
         peer.start()
         two.put_object(Bucket=bucket, Key="later", Body=b"2")
         restore_backup(backup.folder, [tmp_path / "b"])

@@ -10,10 +10,12 @@ import boto3
 import pytest
 from click.testing import CliRunner
 
-from objstore.cli.backup import backup, restore
+from objstore.cli.backup import backup
+from objstore.cli.restore import restore
 from objstore.drives.discovery import discover_directories
 from objstore.drives.startup_plan import decide
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
@@ -35,7 +37,7 @@ def test_everything_comes_back_beside_the_original(tmp_path):
     with S3Server([tmp_path / "a"]) as server:
         client = boto3.client("s3", **server.client_arguments())
         fill(client)
-        made = create_backup([tmp_path / "a"], tmp_path / "backup")
+        made = create_backup([tmp_path / "a"], Request(tmp_path / "backup"))
         assert made.manifest.unreadable == ()
         contents = contents_of(client)
         restore_backup(made.folder, [tmp_path / "b"], as_new=True)
@@ -66,7 +68,7 @@ def test_what_was_answered_before_is_there_and_all_of_it_can_be_read(tmp_path):
         while len(answered) < 60:
             is_over.wait(0.01)
         before = list(answered)
-        made = create_backup(directories, tmp_path / "backup")
+        made = create_backup(directories, Request(tmp_path / "backup"))
         is_over.set()
         for writer in writers:
             writer.join()
@@ -93,9 +95,9 @@ def test_the_next_backup_copies_what_is_new_and_old_ones_go(tmp_path):
     with S3Server([store], buckets=[BUCKET]) as server:
         client = boto3.client("s3", **server.client_arguments())
         client.put_object(Bucket=BUCKET, Key="one", Body=LARGE)
-        create_backup([store], to)
+        create_backup([store], Request(to))
         client.put_object(Bucket=BUCKET, Key="two", Body=LARGE)
-        second = create_backup([store], to, keep=1)
+        second = create_backup([store], Request(to, keep=1))
         assert [path for path, _ in backups_in(to)] == [second.folder]
         client.delete_object(Bucket=BUCKET, Key="one")
     restore_backup(second.folder, [tmp_path / "b"])
@@ -128,13 +130,13 @@ def test_a_full_disk_is_not_taken_for_objects_that_are_lost(tmp_path):
         client = boto3.client("s3", **server.client_arguments())
         for key in range(3):
             client.put_object(Bucket=BUCKET, Key=str(key), Body=os.urandom(4 * MIB))
-    folder = create_backup([store], tmp_path / "backup").folder
+    folder = create_backup([store], Request(tmp_path / "backup")).folder
     with LoopDrives(tmp_path, count=1, size_mib=64) as drives:
         drives.fill(0, leaving_bytes=6 * MIB)
         (full,) = drives.directories
         before = set(full.iterdir())
         with pytest.raises(StartupError, match="not enough free space for the backup"):
-            create_backup([store], full)
+            create_backup([store], Request(full))
         assert set(full.iterdir()) == before
         with pytest.raises(StartupError, match="not enough free space to restore"):
             restore_backup(folder, [full / "b"])
@@ -145,7 +147,7 @@ def test_refusals_change_nothing_and_say_what_to_do(tmp_path):
     store, to = tmp_path / "a", tmp_path / "backup"
     with S3Server([store]):
         pass
-    folder = create_backup([store], to).folder
+    folder = create_backup([store], Request(to)).folder
     before = sorted(tmp_path.rglob("*"))
     for program, cause in {
         ("backup", store, "--to", store / "x"): "is inside",

@@ -18,6 +18,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
 from tests.kit.catalogues.tiny_stores import TinyServer
@@ -151,7 +152,7 @@ def test_every_live_backup_restores_whole(tmp_path, count, workers):
         for number in range(rounds):
             with writing(writers):
                 acknowledged = {writer.counter: writer.acknowledged for writer in writers}
-                made = create_backup(directories, tmp_path / "backups", keep=1)
+                made = create_backup(directories, Request(tmp_path / "backups", keep=1))
             places = [tmp_path / f"restored-{directory.name}" for directory in directories]
             faults = faults_after_restore(made.folder, places, acknowledged)
             if faults := [*made.manifest.unreadable, *faults]:

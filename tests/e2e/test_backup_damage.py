@@ -15,10 +15,12 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from objstore.cli.backup import backup, restore
+from objstore.cli.backup import backup
+from objstore.cli.restore import restore
 from objstore.cluster.control.reader import digest_of
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import MANIFEST_NAME, backups_in
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.store_check import check_store
@@ -125,10 +127,10 @@ def rot_shards(directory):
 
 def test_a_backup_verifies_its_links_and_takes_an_intact_copy_from_any_source(store, tmp_path):
     to = tmp_path / "backups"
-    oldest = create_backup([store], to).folder
+    oldest = create_backup([store], Request(to)).folder
     (shard,) = oldest.glob("1/shards/*/*")
     content = shard.read_bytes()
-    create_backup([store], to)
+    create_backup([store], Request(to))
     shard.unlink()  # The oldest backup gets a file of its own.
     shard.write_bytes(content)
     rot_shards(store)
@@ -157,7 +159,7 @@ def test_a_lost_row_makes_the_backup_incomplete(store, tmp_path):
 
 def test_restore_finds_damage_that_happened_to_the_backup(store, tmp_path):
     """The manifest cannot list what a bad backup disk changed later."""
-    folder = create_backup([store], tmp_path / "backups").folder
+    folder = create_backup([store], Request(tmp_path / "backups")).folder
     (pack,) = folder.glob("1/catalog/*.pack")
     pack.write_bytes(pack.read_bytes().replace(b"small-object", b"small-objecu"))
     code, errors = run(restore, folder, "--to", tmp_path / "restored")
@@ -172,7 +174,7 @@ def test_a_damaged_record_does_not_hide_the_other_objects_of_its_partition(store
         "size, etag, storage_class, checksum_algorithm, checksum_type, owner, NULL, x'00' FROM objects WHERE key=?",
         b"large",
     )
-    manifest = create_backup([store], tmp_path / "backups").manifest
+    manifest = create_backup([store], Request(tmp_path / "backups")).manifest
     assert (manifest.unreadable, manifest.shards) == (("data/a",), 1)
 
 
@@ -181,7 +183,7 @@ def test_damage_of_unknown_extent_stops_the_removal_of_backups(store, tmp_path, 
     """If the lost objects cannot be listed, any earlier backup may be the last to hold one."""
     to = tmp_path / "backups"
     for _ in range(2):
-        create_backup([store], to)
+        create_backup([store], Request(to))
     if table:
         wipe_table(store / name, table)
     else:
@@ -199,7 +201,7 @@ def test_damage_of_unknown_extent_stops_the_removal_of_backups(store, tmp_path, 
 def test_one_damaged_replica_is_a_warning(tmp_path, damage):
     """The other replicas restore everything, but the backup does not displace the last flawless one."""
     directories, to = make_store([tmp_path / name for name in "abc"]), tmp_path / "backups"
-    good = create_backup(directories, to).folder
+    good = create_backup(directories, Request(to)).folder
     catalog = directories[0] / "catalog.sqlite"
     flip(catalog, b"small-object")
     if damage == "page":
@@ -259,13 +261,15 @@ def test_an_object_that_is_damaged_in_all_replicas_is_named(tmp_path):
     directories = make_store([tmp_path / name for name in "abc"])
     for directory in directories:
         flip(directory / "catalog.sqlite", b"small-object")
-    assert create_backup(directories, tmp_path / "backups").manifest.unreadable == ("data/small",)
+    assert create_backup(directories, Request(tmp_path / "backups")).manifest.unreadable == (
+        "data/small",
+    )
 
 
 def test_a_store_with_a_dead_disk_is_saved_and_restored(tmp_path):
     """A degraded store needs its backup most, and the scheduled command does not change when a disk fails."""
     directories, to = make_store([tmp_path / name for name in "abcd"]), tmp_path / "backups"
-    complete = create_backup(directories, to).folder
+    complete = create_backup(directories, Request(to)).folder
     shutil.rmtree(directories[1])
     without = [directories[0], *directories[2:]]
     for named, why in ((without, "was not listed"), (directories, "cannot be read")):
@@ -289,14 +293,14 @@ def test_backups_of_earlier_versions_stay_until_there_is_a_complete_one(store, t
     """Their manifests do not record problems, so the newest of them may not be the complete one."""
     to = tmp_path / "backups"
     for _ in range(2):
-        path = create_backup([store], to).folder / MANIFEST_NAME
+        path = create_backup([store], Request(to)).folder / MANIFEST_NAME
         fields = msgspec.json.decode(path.read_bytes())
         del fields["problems"]
         path.write_bytes(msgspec.json.encode(fields))
-    create_backup([store, tmp_path / "absent"], to, keep=1)
+    create_backup([store, tmp_path / "absent"], Request(to, keep=1))
     assert len(folders(to)) == 3
     assert run(restore, folders(to)[0], "--to", tmp_path / "restored") == (0, "")
-    newest = create_backup([store], to, keep=1).folder
+    newest = create_backup([store], Request(to, keep=1)).folder
     assert folders(to) == [newest]
 
 
@@ -333,5 +337,5 @@ def test_a_cluster_node_is_refused_with_the_alternatives(store, tmp_path, was_st
 
 def test_the_copied_size_includes_the_databases(store, tmp_path):
     """A store of small objects has all its data in the catalog."""
-    made = create_backup([store], tmp_path / "backups")
+    made = create_backup([store], Request(tmp_path / "backups"))
     assert made.copied_bytes >= sum(p.stat().st_size for p in made.folder.glob("1/catalog/*"))

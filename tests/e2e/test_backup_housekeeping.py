@@ -12,6 +12,7 @@ import pytest
 from objstore.cli.backup import backup
 from objstore.clock import SystemClock
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import MANIFEST_NAME
 from objstore.integrity.backup.restore import restore_backup
 from tests.e2e.test_backup_damage import folders, make_store, run
@@ -36,7 +37,7 @@ def night(store, tmp_path, monkeypatch):
     def back_up(keep=0, years=0, more=(), to=tmp_path):
         with monkeypatch.context() as patch:
             patch.setattr(SystemClock, "now", lambda clock: now(clock) + years * YEAR_MS)
-            return create_backup([store, *more], to, keep=keep).folder
+            return create_backup([store, *more], Request(to, keep=keep)).folder
 
     return back_up
 

@@ -9,9 +9,9 @@ import stat
 import pytest
 
 from objstore.clock import SystemClock
-from objstore.integrity.backup import create as take
-from objstore.integrity.backup import database_copy
+from objstore.integrity.backup import all_drives, database_copy, store_drives
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import MANIFEST_NAME, backups_in
 from objstore.integrity.backup.restore import restore_backup
 from objstore.model.instant import Instant
@@ -67,20 +67,20 @@ def test_buckets_that_come_and_go_during_a_backup(server, tmp_path, monkeypatch)
         client.create_bucket(Bucket="later")
 
     before_first_call(monkeypatch, database_copy, "_copy", replace_bucket)
-    folder = create_backup(server.directories, tmp_path / "backups").folder
+    folder = create_backup(server.directories, Request(tmp_path / "backups")).folder
     assert keys_after_restore(folder, tmp_path / "restored") == {"data": ["key"]}
 
 
 def test_a_server_restart_during_a_backup(server, tmp_path, monkeypatch):
     """With the run number of before the restart, the restored store would be refused as a mix of old and new files."""
-    before_first_call(monkeypatch, take, "copy_databases", server.restart)
-    folder = create_backup(server.directories, tmp_path / "backups").folder
+    before_first_call(monkeypatch, store_drives, "copy_databases", server.restart)
+    folder = create_backup(server.directories, Request(tmp_path / "backups")).folder
     assert keys_after_restore(folder, tmp_path / "restored") == {"data": ["key"]}
 
 
 @pytest.mark.parametrize(
     ("module", "step", "keys"),
-    [(database_copy, "_hold_together", ["later"]), (take, "_save_shards", ["key"])],
+    [(database_copy, "_hold_together", ["later"]), (all_drives, "_save_shards", ["key"])],
 )
 def test_a_server_starts_during_the_backup_of_its_stopped_store(
     server, tmp_path, monkeypatch, module, step, keys
@@ -94,7 +94,7 @@ def test_a_server_starts_during_the_backup_of_its_stopped_store(
 
     server.stop()
     before_first_call(monkeypatch, module, step, start_and_write)
-    made = create_backup(server.directories, tmp_path / "backups")
+    made = create_backup(server.directories, Request(tmp_path / "backups"))
     assert (made.manifest.is_complete, made.manifest.shards) == (True, 1)
     assert keys_after_restore(made.folder, tmp_path / "restored") == {"data": keys}
 
@@ -121,24 +121,24 @@ def test_the_trash_is_not_purged_during_a_backup(server, tmp_path, monkeypatch):
         assert Trash(store, SYSTEM, print).add(shard, SystemClock().now())
         asyncio.run(purge())
 
-    before_first_call(monkeypatch, take, "_save_shards", delete_and_purge)
-    assert create_backup([store], tmp_path / "backups").manifest.unreadable == ()
+    before_first_call(monkeypatch, all_drives, "_save_shards", delete_and_purge)
+    assert create_backup([store], Request(tmp_path / "backups")).manifest.unreadable == ()
     assert asyncio.run(purge()) == 1
 
 
 def test_a_lost_object_is_taken_from_the_last_backup_that_holds_it(server, tmp_path):
     """A nightly job must not replace the only copy of an object with backups that lack it."""
     to = tmp_path / "backups"
-    whole = create_backup(server.directories, to).folder
+    whole = create_backup(server.directories, Request(to)).folder
     server.stop()
     next(tmp_path.glob("store/shards/*/*")).unlink()
     # Out of sight for one run, so that nothing is linked from it.
     whole.rename(tmp_path / "aside")
-    lacking = create_backup(server.directories, to).folder
+    lacking = create_backup(server.directories, Request(to)).folder
     lacking.rename(to / "2001-01-01T00-00-00Z")
     (tmp_path / "aside").rename(to / "2000-01-01T00-00-00Z")
     for _ in range(2):
-        newest = create_backup(server.directories, to, keep=1)
+        newest = create_backup(server.directories, Request(to, keep=1))
         assert newest.manifest.is_complete
         assert len(list(newest.folder.glob("1/shards/*/*"))) == 1
         assert [path for path, _ in backups_in(to)] == [newest.folder]
@@ -147,20 +147,20 @@ def test_a_lost_object_is_taken_from_the_last_backup_that_holds_it(server, tmp_p
 def test_keep_never_removes_the_new_backup(server, tmp_path):
     """After the clock was set back, the new backup has the oldest name."""
     to = tmp_path / "backups"
-    create_backup(server.directories, to).folder.rename(to / "2999-01-01T00-00-00Z")
-    newest = create_backup(server.directories, to, keep=1)
+    create_backup(server.directories, Request(to)).folder.rename(to / "2999-01-01T00-00-00Z")
+    newest = create_backup(server.directories, Request(to, keep=1))
     assert list(to.iterdir()) == [newest.folder]
 
 
 def test_other_content_of_the_folder_is_left_alone(server, tmp_path):
     """One damaged manifest must not stop all later backups, and only our own unfinished folders are removed."""
     to = tmp_path / "backups"
-    damaged = create_backup(server.directories, to).folder
+    damaged = create_backup(server.directories, Request(to)).folder
     (damaged / MANIFEST_NAME).write_bytes(b"")
     others = [to / "photos.part", to / "2000-01-01T00-00-00Z.part"]
     for path in others:
         path.mkdir()
-    newest = create_backup(server.directories, to, keep=1)
+    newest = create_backup(server.directories, Request(to, keep=1))
     assert set(to.iterdir()) == {damaged, others[0], newest.folder}
 
 
@@ -168,13 +168,13 @@ def test_a_directory_that_was_not_named_is_reported(tmp_path):
     """A cron job is easily forgotten when a store gets another directory."""
     directories = [tmp_path / name for name in "ab"]
     with TinyServer(directories):
-        (warning,) = create_backup(directories[:1], tmp_path / "backups").warnings
+        (warning,) = create_backup(directories[:1], Request(tmp_path / "backups")).warnings
     assert warning.startswith(f"{directories[1]} belongs to the store")
 
 
 def test_an_incomplete_copy_of_a_backup_is_reported(server, tmp_path):
     """A transfer that was cut off must not restore as a success."""
-    folder = create_backup(server.directories, tmp_path / "backups").folder
+    folder = create_backup(server.directories, Request(tmp_path / "backups")).folder
     next(folder.glob("1/shards/*/*")).unlink()
     restored = restore_backup(folder, [tmp_path / "restored"])
     assert restored.unreadable == ["data/key"]
@@ -192,7 +192,7 @@ def test_an_incomplete_copy_of_a_backup_is_reported(server, tmp_path):
 
 def test_restored_files_get_their_own_mode(server, tmp_path):
     """A write-protected backup must give a store that can be written, with keys that only its owner reads."""
-    folder = create_backup(server.directories, tmp_path / "backups").folder
+    folder = create_backup(server.directories, Request(tmp_path / "backups")).folder
     names = ["catalog.sqlite", "control.sqlite", "store-key"]
     for path in filter(os.path.isfile, folder.rglob("*")):
         path.chmod(0o444)

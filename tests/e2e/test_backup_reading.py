@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from objstore.cli.backup import backup
 from objstore.integrity.backup import shards
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
 from tests.kit.catalogues.tiny_stores import TinyServer
@@ -37,7 +38,7 @@ def test_all_drives_are_read_at_once(tmp_path, monkeypatch):
         return verify(*arguments)
 
     monkeypatch.setattr(shards, "verify_file", verify_together)
-    manifest = create_backup(directories, tmp_path / "backups").manifest
+    manifest = create_backup(directories, Request(tmp_path / "backups")).manifest
     assert (manifest.is_complete, manifest.shards) == (True, len(directories))
 
 

@@ -13,6 +13,7 @@ from objstore.cli.cluster.backup_source import find_cluster
 from objstore.integrity.backup import database_copy
 from objstore.integrity.backup.cluster import create_cluster_backup
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.restore import restore_backup
 from objstore.metadata.sqlite.reader import CatalogReader
 from tests.kit.catalogues.tiny_stores import TinyServer
@@ -55,9 +56,11 @@ def test_a_backup_adds_what_changed_and_leaves_out_what_was_deleted(tmp_path, co
             wait_until(lambda: have_applied_the_same(directories))
             before = catalog_bytes(to)
             if front:
-                made = create_cluster_backup(find_cluster(front.given, {}, None), to, keep=keep)
+                made = create_cluster_backup(
+                    find_cluster(front.given, {}, None), Request(to, keep=keep)
+                )
             else:
-                made = create_backup(directories, to, keep=keep)
+                made = create_backup(directories, Request(to, keep=keep))
             assert made.manifest.is_complete
             return made.folder, catalog_bytes(to) - before
 

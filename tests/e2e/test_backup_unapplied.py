@@ -8,8 +8,9 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from objstore.cli.backup import restore
+from objstore.cli.restore import restore
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import MANIFEST_NAME
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.copy_check import repair_copy
@@ -61,7 +62,7 @@ def test_a_backup_holds_the_data_of_unapplied_writes(server, tmp_path):
     """The restored replicas commit these entries; without their shards the objects are listed and answer 500."""
     with left_unapplied(server) as client:
         write_each_kind(client)
-    made = create_backup(server.directories, tmp_path / "backup")
+    made = create_backup(server.directories, Request(tmp_path / "backup"))
     assert made.manifest.unreadable == ()
     places = [tmp_path / name for name in "xyz"]
     restore_backup(made.folder, places)
@@ -76,7 +77,7 @@ def test_a_backup_holds_both_outcomes_of_a_write_that_a_minority_has_logged(serv
     """The next leader keeps or drops that entry, depending on which replicas answer first."""
     with left_unapplied(server, logged_in=server.directories[2:]) as client:
         client.put_object(Bucket="plain", Key="overwritten", Body=NEW)
-    folder = create_backup(server.directories, tmp_path / "backup").folder
+    folder = create_backup(server.directories, Request(tmp_path / "backup")).folder
     saved = [path.read_bytes() for path in shards_in(*folder.glob("?"))]
     assert all(any(body[:1000] in shard for shard in saved) for body in (OLD, NEW))
 
@@ -86,7 +87,7 @@ def test_restore_names_the_objects_that_an_earlier_version_left_out(server, tmp_
     applied = {path.name for path in shards_in(*server.directories)}
     with left_unapplied(server) as client:
         names = write_each_kind(client)
-    made = create_backup(server.directories, tmp_path / "backup")
+    made = create_backup(server.directories, Request(tmp_path / "backup"))
     for path in shards_in(*made.folder.glob("?")):
         if path.name not in applied:
             path.unlink()

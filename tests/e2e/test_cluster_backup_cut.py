@@ -11,6 +11,7 @@ import pytest
 
 from objstore.cli.cluster.backup_source import find_cluster
 from objstore.integrity.backup.cluster import create_cluster_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.restore import restore_backup
 from objstore.metadata.nodes.export import CUT, HOLD
 from objstore.model.errors import Unavailable
@@ -81,7 +82,9 @@ def test_a_backup_under_load_has_every_write_up_to_one_moment_and_no_later_one(m
             writer = threads.submit(write_in_order, client, acknowledged, is_over)
             try:
                 before = wait_until(lambda: len(acknowledged), accept=lambda count: count > 20)
-                made = create_cluster_backup(find_cluster(given, {}, None), folder / "backups")
+                made = create_cluster_backup(
+                    find_cluster(given, {}, None), Request(folder / "backups")
+                )
             finally:
                 is_over.set()
             writer.result()

@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import read_manifest, write_manifest
 from objstore.testing import S3Server
 from tests.e2e.test_backup_damage import LARGE, folders
@@ -59,7 +60,7 @@ def test_a_healthy_a_hung_a_killed_and_a_degraded_store(night, tmp_path):
     directories, to = [tmp_path / f"drive {name}" for name in "abc"], tmp_path / FOLDER
     with S3Server(directories, buckets=["data"], syncs=False) as server:
         server.client().put_object(Bucket="data", Key="key", Body=LARGE)
-        first = create_backup(directories, to).folder
+        first = create_backup(directories, Request(to)).folder
         for day in range(1, KEEP):
             earlier = shutil.copytree(
                 first, to / f"2001-01-{day:02}T02-00-00Z", copy_function=os.link

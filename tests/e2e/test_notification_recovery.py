@@ -10,6 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
 from objstore.testing import S3Server
@@ -63,7 +64,7 @@ def test_backup_restores_targets_rules_and_waiting_events(count, receiver, tmp_p
     with S3Server(old, buckets="box") as server:
         connect(server, receiver)
         write(server, 3)
-        backup = create_backup(old, tmp_path / "backup")
+        backup = create_backup(old, Request(tmp_path / "backup"))
     restore_backup(backup.folder, new)
     receiver.status = 200
     with S3Server(new) as server:

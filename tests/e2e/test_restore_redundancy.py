@@ -7,8 +7,9 @@ import shutil
 
 import pytest
 
-from objstore.cli.backup import restore
+from objstore.cli.restore import restore
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.testing import S3Server
 from tests.e2e.test_backup_damage import LARGE, SMALL, into, make_store, run
 from tests.kit.machines.files import remove
@@ -30,7 +31,7 @@ def backup_of(tmp_path_factory):
             directories = make_store([home / f"drive-{number}" for number in range(count)])
             for directory in directories:
                 (directory / "root-keys.toml").write_text(ROOT_KEYS)
-            made[count] = create_backup(directories, home / "backups").folder
+            made[count] = create_backup(directories, Request(home / "backups")).folder
         return made[count]
 
     return of

@@ -9,6 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
@@ -123,9 +124,9 @@ def test_backup_and_restore_report_a_lost_key(tmp_path):
     store, to = tmp_path / "store", tmp_path / "backups"
     with S3Server([store], syncs=False) as server:
         is_accepted = new_user(server, "app")
-        earlier = create_backup([store], to)
+        earlier = create_backup([store], Request(to))
         damage(store / "store-key")
-        made = create_backup([store], to, keep=1)
+        made = create_backup([store], Request(to, keep=1))
     assert earlier.warnings == ()
     assert "no directory has an intact store-key" in made.warnings[0]
     assert len(list(backups_in(to))) == 2

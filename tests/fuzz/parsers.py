@@ -17,7 +17,7 @@ import tempfile
 import zipfile
 from base64 import b64encode
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from ipaddress import ip_address
 from pathlib import Path
 from types import SimpleNamespace
@@ -80,7 +80,8 @@ from objstore.importer.minio.plain import parse_fs_json
 from objstore.importer.minio.settings import feature_warnings, server_warnings
 from objstore.importer.options import Secrets
 from objstore.importer.records import ItemError
-from objstore.integrity.backup.catalog_chunks import unpack_catalog
+from objstore.integrity.backup.catalog_chunks import unpack_rows
+from objstore.integrity.backup.catalog_copy import CatalogCopy
 from objstore.integrity.backup.packs import MAP_NAME, PACKS_NAME, Chunk, read_chunks, save_chunks
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.distinguished_names import dn_key, normalized_dn, readable_dn
@@ -834,7 +835,8 @@ def fuzz_backup_catalog(data: bytes) -> None:
     with tempfile.TemporaryDirectory() as name:
         drive = Path(name)
         save_chunks([Chunk(0, data)], drive / PACKS_NAME, None)
-        unpack_catalog(drive, drive, has_rows=True)
+        with closing(CatalogCopy(drive / "catalog.sqlite")) as catalog:
+            unpack_rows(drive, catalog)
         (drive / PACKS_NAME / MAP_NAME).write_bytes(data)
         list(read_chunks(drive / PACKS_NAME, lambda _: None))
 

@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.scrub import service, throttle
 from objstore.integrity.store_check import check_store
@@ -186,7 +187,7 @@ def test_damage_that_the_bucket_keeps_stops_alarming_when_it_is_dealt_with(
     store.play(deal)
     checked = check_store(store.directories)
     assert (checked.is_whole, len(checked.superseded)) == (True, len(KEYS)), list(checked.lines())
-    backup = create_backup(store.directories, store.folder / "backups")
+    backup = create_backup(store.directories, Request(store.folder / "backups"))
     assert (backup.manifest.is_complete, len(backup.manifest.superseded)) == (True, len(KEYS))
     restored = restore_backup(backup.folder, [store.folder / f"r{n}" for n in range(count)])
     assert (restored.unreadable, restored.warnings, len(restored.superseded)) == ([], [], len(KEYS))
@@ -216,9 +217,9 @@ def test_damage_that_is_found_after_an_overwrite_alarms_until_it_is_dismissed(ma
         await assert_quiet(client)
 
     store.play(alarm)
-    assert len(create_backup(store.directories, store.folder / "to").manifest.unreadable) == len(
-        KEYS
-    )
+    assert len(
+        create_backup(store.directories, Request(store.folder / "to")).manifest.unreadable
+    ) == len(KEYS)
     store.play(dismiss)
     assert check_store(store.directories).is_whole
 
@@ -286,7 +287,7 @@ def test_damage_does_not_lift_an_object_lock(make_store, column):
 
     store.play(attempt)
     assert check_store(store.directories).is_whole
-    assert create_backup(store.directories, store.folder / "to").manifest.is_complete
+    assert create_backup(store.directories, Request(store.folder / "to")).manifest.is_complete
 
 
 @pytest.mark.parametrize("change", ["size=size+4096", "etag=CAST(x'ff' AS TEXT)", "owner='x'"])
@@ -295,7 +296,9 @@ def test_a_damaged_column_is_found_by_every_command_and_does_not_skew_the_usage(
     store.play(lambda _web, client: client.put("key", b"small"))
     store.sql(f"UPDATE objects SET {change}")
     assert check_store(store.directories).unreadable == ["box/key"]
-    assert create_backup(store.directories, store.folder / "to").manifest.unreadable == ("box/key",)
+    assert create_backup(store.directories, Request(store.folder / "to")).manifest.unreadable == (
+        "box/key",
+    )
 
     async def overwrite(_web, client):
         assert (await client.run())["unrecoverable"] == 1

@@ -10,6 +10,7 @@ import pytest
 
 from objstore.cluster.feature_level import NEW_CLUSTER_KEY, FeatureGate
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
 from objstore.metadata.sqlite import file
@@ -58,7 +59,7 @@ def test_new_store_on_hard_disks_has_large_pages_and_can_be_restored(tmp_path, h
 
     anyio.run(write)
     assert list(map(has_large_pages, directories)) == [True, True, False][:count]
-    backup = create_backup(directories, tmp_path / "backup")
+    backup = create_backup(directories, Request(tmp_path / "backup"))
     restore_backup(backup.folder, targets, as_new=True)
     assert check_store(targets).is_whole
     anyio.run(read)

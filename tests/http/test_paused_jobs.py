@@ -8,6 +8,7 @@ import anyio
 import pytest
 
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.restore import restore_backup
 from objstore.jobs.pitr import RestoreJob
 from objstore.model.instant import MS_PER_DAY
@@ -35,7 +36,9 @@ async def api(web, method, path, document=None, query=()):
 
 def restored_copy(directories, tmp_path):
     copies = [tmp_path / f"copy-{directory.name}" for directory in directories]
-    restore_backup(create_backup(directories, tmp_path / "backups").folder, copies, as_new=True)
+    restore_backup(
+        create_backup(directories, Request(tmp_path / "backups")).folder, copies, as_new=True
+    )
     return copies
 
 

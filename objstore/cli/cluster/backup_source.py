@@ -23,11 +23,13 @@ from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.nodes import own_node
+from objstore.config.root_keys import root_key_files
 from objstore.drives.cluster_drives import ClusterDrives
 from objstore.drives.last_backup import bounded
-from objstore.integrity.backup.cluster import ALL_PARTITIONS, Reading
-from objstore.integrity.backup.cluster_control import ControlExport
+from objstore.integrity.backup.cluster import Reading
 from objstore.integrity.backup.cluster_spool import Spool
+from objstore.integrity.backup.control_export import ControlExport
+from objstore.integrity.backup.one_copy import ALL_PARTITIONS
 from objstore.membership.control.backup import SavedControl, decode_saved
 from objstore.membership.control.rebuild import fetch_saved
 from objstore.membership.health.backups import RECORD_BACKUP, RECORD_RESULT
@@ -71,7 +73,7 @@ def find_cluster(given: Given, environ: Mapping[str, str], config: Path | None) 
 
 
 class RemoteCluster:
-    """An RPC client that reads a running cluster's control store, catalog and drives for a backup (a `ClusterSource`)."""
+    """An RPC client that reads a running cluster's control store, catalog and drives for a backup (a `ClusterNodes`)."""
 
     def __init__(self, addresses: Sequence[str], secrets: Sequence[ClusterSecret]) -> None:
         self.address = addresses[0]
@@ -112,8 +114,9 @@ class RemoteCluster:
         content = saved.content
         if LEVEL_KEY in content:
             check_level(Item(LEVEL_KEY, content[LEVEL_KEY], 0))
-        keys = unseal_root_keys(content, self._secrets)
-        return ControlExport(saved.cluster, content, keys, warning)
+        keys = root_key_files(unseal_root_keys(content, self._secrets))
+        files = {name: text.encode() for name, text in keys.items()}
+        return ControlExport(saved.cluster, content, files, [warning] if warning else [])
 
     async def read_catalog(self, spool: Spool, partitions: Collection[PartitionId]) -> Reading:
         failures = 0

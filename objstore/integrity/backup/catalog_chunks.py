@@ -1,77 +1,104 @@
 """The division of a catalog into chunks, such that a small change leaves most chunks as they were. All functions block.
 
-The catalog of a standalone store is a copy of a file, so its chunks are its pages. That of a cluster is rebuilt for each
-backup, and one more row would shift all later pages. Its chunks are therefore runs of rows, which end where the content says so.
+The catalog of a drive is a copy of a file, so its chunks are its pages. That of a backup with one copy is rebuilt each time, and
+one more row would shift all later pages. Its chunks are therefore runs of rows, which end where the content says so.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
-import apsw
 import msgspec
 import xxhash
 
 from objstore import machine
-from objstore.integrity.backup.cluster_catalog import CatalogCopy
+from objstore.integrity.backup.catalog_copy import ROW_ERRORS, CatalogCopy
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.packs import PACKS_NAME, Chunk, read_chunks, save_chunks
+from objstore.integrity.backup.progress import Counter, ignore
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import Slice, read_slices
-from objstore.model.errors import Corrupt
 from objstore.model.names import PartitionId
 from objstore.sqlite.file import PAGE_BYTES
 from objstore.sqlite.free_pages import free_blocks
 
-__all__ = ["pack_pages", "pack_rows", "unpack_catalog"]
+__all__ = ["pack_pages", "pack_rows", "packed_bytes", "unpack_pages", "unpack_rows"]
 
 _RUN_BYTES: Final = 4_096
 """The average size of a run of small rows."""
 _RELEASED_PAGES: Final = 4_096
 _SLICES: Final = msgspec.msgpack.Decoder(list[Slice])
-_ROW_ERRORS: Final = (
-    *(msgspec.DecodeError, Corrupt, LookupError, TypeError, ValueError, OverflowError),
-    *(apsw.ConstraintError, apsw.BindingsError, apsw.MismatchError, RecursionError),
-)
-"""What a damaged run of rows can cause, or an intact one whose bucket was in a damaged run."""
 
 
-def pack_pages(drive: Path, earlier: Iterable[Path], *, is_intact: bool) -> int:
+def pack_pages(
+    drive: Path, earlier: Iterable[Path], *, is_intact: bool, on_bytes: Counter = ignore
+) -> int:
     """Replace the catalog file in the backup of a drive with packs of its pages. Return the number of bytes written.
 
     `earlier` is the same drive in earlier backups, newest first. The free list of a damaged file may name pages that are in use,
     so all pages of such a file are saved.
     """
-    return _pack(drive, _pages(drive / CATALOG_FILE_NAME, skips_free=is_intact), earlier)
+    pages = _pages(drive / CATALOG_FILE_NAME, skips_free=is_intact)
+    return _pack(drive, _counted(pages, on_bytes), earlier)
 
 
-def pack_rows(drive: Path, earlier: Iterable[Path]) -> int:
-    """Like `pack_pages`, for the catalog of a cluster."""
-    return _pack(drive, _runs_of_rows(drive / CATALOG_FILE_NAME), earlier)
+def pack_rows(drive: Path, earlier: Iterable[Path], on_bytes: Counter = ignore) -> int:
+    """Like `pack_pages`, for the catalog of a backup with one copy."""
+    return _pack(drive, _counted(_runs_of_rows(drive / CATALOG_FILE_NAME), on_bytes), earlier)
 
 
-def unpack_catalog(drive: Path, directory: Path, *, has_rows: bool) -> str:
+def packed_bytes(drive: Path) -> int:
+    """Return the size of the packs in the backup of a drive, or 0 if it has none."""
+    with suppress(OSError):
+        return sum(path.stat().st_size for path in (drive / PACKS_NAME).iterdir())
+    return 0
+
+
+def unpack_pages(drive: Path, directory: Path, on_bytes: Counter = ignore) -> str:
     """Create the catalog file in `directory` from the backup of a drive. Return the first fault of the backup, if any."""
-    faults: list[str] = []
-
-    def on_damage(cause: str) -> None:
-        if not faults:
-            faults.append(cause)
-
-    path, chunks = directory / CATALOG_FILE_NAME, read_chunks(drive / PACKS_NAME, on_damage)
+    fault, path = _FirstFault(), directory / CATALOG_FILE_NAME
     path.touch(mode=0o600)
-    with writing(path):
-        if has_rows:
-            _write_rows(chunks, path, on_damage)
-        else:
-            _write_pages(chunks, path)
-    return "".join(faults)
+    with writing(path), path.open("r+b") as file:
+        for number, data in _counted(read_chunks(drive / PACKS_NAME, fault), on_bytes):
+            file.seek((number - 1) * PAGE_BYTES)
+            file.write(data)
+    return fault.cause
+
+
+def unpack_rows(drive: Path, catalog: CatalogCopy, on_bytes: Counter = ignore) -> str:
+    """Like `unpack_pages`, for a backup with one copy."""
+    fault = _FirstFault()
+    chunks = _counted(read_chunks(drive / PACKS_NAME, fault), on_bytes)
+    for label, runs in groupby(chunks, key=lambda chunk: chunk.label):
+        partition = PartitionId(label)
+        catalog.begin(partition)
+        for run in runs:
+            try:
+                catalog.add(partition, _SLICES.decode(run.data))
+            except ROW_ERRORS:
+                fault(f"rows of partition {partition} cannot be read")
+        catalog.install(partition)
+    return fault.cause
+
+
+class _FirstFault:
+    def __init__(self) -> None:
+        self.cause = ""
+
+    def __call__(self, cause: str) -> None:
+        self.cause = self.cause or cause
+
+
+def _counted(chunks: Iterable[Chunk], on_bytes: Counter) -> Iterator[Chunk]:
+    for chunk in chunks:
+        on_bytes(len(chunk.data))
+        yield chunk
 
 
 def _pack(drive: Path, chunks: Iterable[Chunk], earlier: Iterable[Path]) -> int:
@@ -101,13 +128,6 @@ def _pages(path: Path, *, skips_free: bool) -> Iterator[Chunk]:
                 machine.give_back(file.fileno(), number * PAGE_BYTES - size_bytes, size_bytes)
 
 
-def _write_pages(chunks: Iterable[Chunk], path: Path) -> None:
-    with path.open("r+b") as file:
-        for number, data in chunks:
-            file.seek((number - 1) * PAGE_BYTES)
-            file.write(data)
-
-
 def _runs_of_rows(path: Path) -> Iterator[Chunk]:
     with closing(open_catalog_reader(path)) as connection:
         connection.execute("BEGIN")
@@ -133,17 +153,3 @@ def _runs(slices: Iterable[Slice]) -> Iterator[list[Any]]:
                 run = []
     if run:
         yield run
-
-
-def _write_rows(chunks: Iterable[Chunk], path: Path, on_damage: Callable[[str], None]) -> None:
-    with closing(CatalogCopy(path)) as catalog:
-        for label, runs in groupby(chunks, key=lambda chunk: chunk.label):
-            partition = PartitionId(label)
-            catalog.begin(partition)
-            for run in runs:
-                try:
-                    catalog.add_unverified(partition, _SLICES.decode(run.data))
-                except _ROW_ERRORS:
-                    on_damage(f"rows of partition {partition} cannot be read")
-            catalog.install(partition)
-        catalog.commit()

@@ -1,46 +1,48 @@
-"""Removal of catalog drives from a restored store, before it gets its identities.
+"""Changes of the catalog's replicas in a restored store, before it gets its identities.
 
-This is `drive retire` without a server: the coordinator copies each partition to the drives that stay. An interruption leaves
-directories that are no store.
+This is what a server does when drives are added or retired: the coordinator copies each partition to the drives of the ring. An
+interruption leaves directories that are no store.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Coroutine, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from time import monotonic
-from typing import Final
+from typing import Any, Final, TypeVar
 
-from objstore.cluster.control.keys import DRIVE_TWINS
+from objstore.cluster.control.keys import DRIVE_TWINS, FOUNDED
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_marks import RETIRED, write_mark
 from objstore.cluster.drive_records import DRIVES, records_in
+from objstore.cluster.feature_level import mirrored_level
 from objstore.drives.local_catalog import NodeReplicas
+from objstore.integrity.backup.progress import CatalogProgress
 from objstore.metadata.replicas.local_coordinator import TICK_S, LocalCoordinator
 from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull
+from objstore.model.features import LARGE_PAGES
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
 from objstore.tasks import background
 
-__all__ = ["remove_catalog_drives"]
+__all__ = ["remove_catalog_drives", "replicate_catalog", "run_blocking"]
 
+T = TypeVar("T")
 _NO_PROGRESS_S: Final = 120.0
 
 
 def remove_catalog_drives(
-    files: Mapping[DriveId, Path], leaving: Collection[DriveId], show: Callable[[int], None]
+    files: Mapping[DriveId, Path], leaving: Collection[DriveId], show: CatalogProgress
 ) -> None:
     """Move the replicas off the drives in `leaving`, and forget those. Blocks. Raises `StartupError`.
 
-    `files` has the directory of each restored drive. A drive that the backup lacks can be leaving too. `show` gets
-    the number of partitions that have yet to move.
+    `files` has the directory of each restored drive. A drive that the backup lacks can be leaving too.
     """
     try:
-        with ThreadPoolExecutor(1) as thread:  # The caller may be running an event loop.
-            thread.submit(asyncio.run, _remove(files, leaving, show)).result()
+        run_blocking(_align(files, leaving, show))
     except ObjstoreError as error:
         raise StartupError(
             f"the catalog cannot be moved off the backup's catalog drives: {error}",
@@ -48,8 +50,19 @@ def remove_catalog_drives(
         ) from error
 
 
-async def _remove(
-    files: Mapping[DriveId, Path], leaving: Collection[DriveId], show: Callable[[int], None]
+def replicate_catalog(files: Mapping[DriveId, Path], show: CatalogProgress) -> None:
+    """Replicate the control store and the catalog of the first drive to the others. Blocks. Raises `ObjstoreError`."""
+    run_blocking(_align(files, (), show))
+
+
+def run_blocking(work: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine on a thread of its own, because the caller may be running an event loop."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, work).result()
+
+
+async def _align(
+    files: Mapping[DriveId, Path], leaving: Collection[DriveId], show: CatalogProgress
 ) -> None:
     paths = {str(drive): directory / CONTROL_FILE_NAME for drive, directory in files.items()}
     async with ReplicatedControlStore(paths, on_fatal=lambda _error: None) as control:
@@ -57,11 +70,17 @@ async def _remove(
             await write_mark(control, drive, RETIRED)
         node = records_in(await control.list(DRIVES))[next(iter(files))].node
         replicas = NodeReplicas(control, node=node)
+        replicas.allows_large_pages = await mirrored_level(control) >= LARGE_PAGES.level
+        is_new = await control.get(FOUNDED) is None
         try:
             await replicas.place([drive for drive in files if drive not in leaving])
+            stores = {}
             for drive, directory in files.items():
-                if store := replicas.open_file(directory, drive, is_new=False):
-                    replicas.coordinator.add(store)
+                if store := replicas.open_file(directory, drive, is_new=is_new):
+                    stores[drive] = store
+            await replicas.bootstrap(list(files), stores, is_new=False)
+            for store in stores.values():
+                replicas.coordinator.add(store)
             await replicas.coordinator.open()
             async with background(replicas.coordinator.run):
                 await _await_alignment(replicas.coordinator, show)
@@ -74,11 +93,11 @@ async def _remove(
             await write_mark(control, drive, "")
 
 
-async def _await_alignment(coordinator: LocalCoordinator, show: Callable[[int], None]) -> None:
+async def _await_alignment(coordinator: LocalCoordinator, show: CatalogProgress) -> None:
     """Wait until each partition has the replicas of the ring."""
     progress, progress_at = (0, 0), monotonic()
     while left := len(coordinator.unaligned()):
-        show(left)
+        show("replicating the catalog", coordinator.statistics().image_rows, 0)
         for store in coordinator.stores:
             if fault := coordinator.fault_of(store.replica):
                 raise DriveUnavailable(str(fault), drive=str(store.path.parent))

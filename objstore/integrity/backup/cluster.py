@@ -1,68 +1,39 @@
-"""Backup of a running cluster, in the format of a standalone store with one drive.
+"""A running cluster as the source of a backup with one copy.
 
-A pass reads a cut of all catalog partitions, then exports the control store, then copies the data. In this order the export
-has every ring, bucket and feature level that the cut depends on.
-
-Data that is deleted or moved after the cut is still read from the trash of its drives. If an extent cannot be read, the
-trash may have been purged, or a node may just have failed. The next pass therefore takes a new cut and
-copies what is missing. An object is reported only if that does not help.
+It reads a cut of all catalog partitions, and then exports the control store. In this order the export has every ring, bucket and
+feature level that the cut depends on. Blocks are read as a gateway reads them.
 """
 
 from __future__ import annotations
 
-import asyncio
-import os
-import tempfile
-from collections.abc import Collection, Iterable
-from contextlib import AbstractAsyncContextManager, closing
+from collections.abc import AsyncIterator, Collection
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from enum import Enum
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
-from objstore.cluster.drive_records import DriveRecord
-from objstore.config.root_keys import root_key_files
 from objstore.drives.cluster_drives import ClusterDrives
-from objstore.integrity.backup.catalog_chunks import pack_rows
-from objstore.integrity.backup.cluster_catalog import CatalogCopy
-from objstore.integrity.backup.cluster_control import ControlExport, write_control
-from objstore.integrity.backup.cluster_data import BlockSaver, Failures, single_copy
+from objstore.integrity.backup.block_layout import BlockRead
+from objstore.integrity.backup.catalog_copy import CatalogCopy
 from objstore.integrity.backup.cluster_spool import Spool
-from objstore.integrity.backup.file_errors import writing
-from objstore.integrity.backup.folder import (
-    UNKNOWN_LOSS,
-    Backup,
-    Progress,
-    backup_errors,
-    write_backup,
-)
-from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, backups_in
-from objstore.integrity.backup.rotation import next_rotation
-from objstore.integrity.copy_check import missing_objects
-from objstore.integrity.database_check import check_databases
-from objstore.integrity.store_reader import Losses, read_layout
-from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.sqlite.partition_rows import Slice
-from objstore.model.instant import Instant
-from objstore.model.names import DriveId, PartitionId
-from objstore.model.startup import StartupError
+from objstore.integrity.backup.control_export import ControlExport
+from objstore.integrity.backup.folder import Backup, Request, backup_errors, write_backup
+from objstore.integrity.backup.one_copy import Cut, take_one_copy
+from objstore.integrity.backup.progress import CatalogProgress, counter, ignore
+from objstore.model.names import PartitionId
+from objstore.model.objects import Extent
 from objstore.replication.block_reader import BlockReader
 from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways
-from objstore.storage.publish import replace_file
+from objstore.storage.format import Buffer
 
-__all__ = ["ALL_PARTITIONS", "ClusterSource", "Reading", "create_cluster_backup"]
+__all__ = ["ClusterNodes", "Reading", "create_cluster_backup"]
 
-PASSES_MAX: Final = 10
-PAUSE_S: Final = 2.0
-"""Before another pass, so that a restarting node can return."""
-_DRIVE_FOLDER: Final = "1"
 _NO_CUT: Final = (
     "the partitions were read at different times, because nodes failed or responded too slowly in every attempt to read them "
     "at one moment: run `objstore-node cluster status`, and back up again"
 )
-ALL_PARTITIONS: Final = tuple(map(PartitionId, range(PARTITIONS_COUNT)))
 
 
 class Reading(Enum):
@@ -73,7 +44,7 @@ class Reading(Enum):
     NO_CUT = "one partition at a time, because every cut failed"
 
 
-class ClusterSource(Protocol):
+class ClusterNodes(Protocol):
     """The nodes of a cluster. The methods retry, and raise `StartupError` when they give up."""
 
     address: str
@@ -93,178 +64,49 @@ class ClusterSource(Protocol):
         ...
 
 
-def create_cluster_backup(
-    source: ClusterSource,
-    to: Path,
-    *,
-    keep: int = 0,
-    verify_percent: int = 100,
-    progress: Progress = lambda *_: None,
-    catalog_progress: Progress = lambda *_: None,
-) -> Backup:
-    """Save a cluster into a new folder below `to`, and keep the newest `keep` backups there (0 keeps all); blocks.
-
-    `catalog_progress` counts partitions instead of shards. Raises `StartupError`.
-    """
-    with backup_errors(to):
-        return write_backup(
-            to, keep, partial(_take, source, verify_percent, progress, catalog_progress)
-        )
+def create_cluster_backup(nodes: ClusterNodes, request: Request) -> Backup:
+    """Save a cluster into a new folder. Blocks. Raises `StartupError`."""
+    source = _ClusterSource(nodes, request.catalog_progress)
+    with backup_errors(request.to):
+        return write_backup(request.to, request.keep, partial(take_one_copy, source, request))
 
 
-def _take(
-    source: ClusterSource,
-    verify_percent: int,
-    progress: Progress,
-    catalog_progress: Progress,
-    part: Path,
-    made: Instant,
-) -> Backup:
-    target = part / _DRIVE_FOLDER
-    target.mkdir()
-    with closing(CatalogCopy(target / CATALOG_FILE_NAME)) as catalog:
-        download = _Download(source, catalog, target, progress, catalog_progress)
-        control = asyncio.run(download.run(verify_percent))
-        buckets = catalog.keep_buckets(control.buckets())
-        if download.is_repeated:
-            download.saver.keep_only(catalog.extents(ALL_PARTITIONS))
-        catalog.finish(single_copy)
-    drive = DriveId(os.urandom(8).hex())
-    write_control(target, control.user_items(buckets), [DriveRecord(drive, "")], {})
-    for name, text in root_key_files(control.keys).items():
-        with writing(target / name):
-            replace_file(target / name, text.encode())
-    losses, damage = _verify(target, drive)
-    warnings = tuple(filter(None, (control.warning, *download.warnings, *damage)))
-    manifest = BackupManifest(
-        store=control.cluster,
-        made=made,
-        run=0,
-        drives=(SavedDrive(_DRIVE_FOLDER, source.address, drive, made, drive),),
-        shards=download.saver.saved,
-        unreadable=tuple(losses.unreadable),
-        superseded=tuple(losses.superseded),
-        problems=warnings,
-        is_cluster=True,
-        is_one_moment=download.reading is Reading.CUT,
-        verified_percent=download.saver.rotation.percent,
-        unverified_shards=download.saver.unverified,
-        rotation_end=download.saver.rotation.end,
-    )
-    database_bytes = pack_rows(target, download.saver.earlier)
-    database_bytes += sum(path.stat().st_size for path in target.glob("*.sqlite"))
-    return Backup(part, manifest, download.saver.copied_bytes + database_bytes, warnings)
+class _ClusterSource:
+    is_cluster = True
 
+    def __init__(self, nodes: ClusterNodes, show: CatalogProgress) -> None:
+        self.address = nodes.address
+        self._nodes = nodes
+        self._show = show
 
-def _verify(target: Path, drive: DriveId) -> tuple[Losses, list[str]]:
-    """Check the files as `restore` will. Return the objects that lack data, and the faults of the databases."""
-    layout = read_layout([target])
-    if layout is None:
-        raise StartupError(
-            "the backup's copy of the control store cannot be read", next_step="try again"
-        )
-    databases = check_databases(layout, {drive: target})
-    missing = missing_objects(layout, {drive: target}, {drive: target}, databases.applied)
-    damage = [f"{name} is damaged ({cause})" for (_, name), cause in databases.damaged.items()]
-    if databases.has_unknown_loss:
-        damage.append(UNKNOWN_LOSS)
-    return databases.losses + missing, damage
-
-
-class _Download:
-    """The passes of one backup."""
-
-    def __init__(
-        self,
-        source: ClusterSource,
-        catalog: CatalogCopy,
-        target: Path,
-        progress: Progress,
-        catalog_progress: Progress,
-    ) -> None:
-        self.saver = BlockSaver(target, (), self._show)
-        self.warnings: list[str] = []
-        self.reading = Reading.CUT
-        self.is_repeated = False
-        """Partitions were read again, so some saved blocks may no longer be referenced."""
-        self._source = source
-        self._catalog = catalog
-        self._progress = progress
-        self._catalog_progress = catalog_progress
-        self._total = 0
-
-    async def run(self, verify_percent: int) -> ControlExport:
-        """Fill the catalog and the drive, and return the control store that belongs to them."""
-        async with self._source.connect():
+    @asynccontextmanager
+    async def connect(self) -> AsyncIterator[str]:
+        async with self._nodes.connect():
             # Fails early if this version is too old or the secret does not open the keys.
-            cluster = (await self._source.control()).cluster
-            to = self.saver.target.parents[1]
-            self.saver.earlier = _earlier_drives(to, cluster)
-            self.saver.rotation = next_rotation(to, cluster, verify_percent)
-            control, _ = await self._read_catalog(ALL_PARTITIONS)
-            self._total = await asyncio.to_thread(self._count_blocks)
-            failures = await self._read_data(ALL_PARTITIONS, control)
-            self.is_repeated = bool(failures)
-            for _ in range(PASSES_MAX - 1):
-                if not failures:
-                    break
-                await asyncio.sleep(PAUSE_S)
-                failed = sorted({partition for partition, _ in failures})
-                try:
-                    control, partitions = await self._read_catalog(failed)
-                except StartupError as error:  # what is saved so far is worth keeping
-                    self.warnings.append(f"the cluster became unavailable: {error.causes[0]}")
-                    break
-                before, failures = failures, await self._read_data(partitions, control)
-                if failures == before:
-                    break
-        if self.reading is Reading.NO_CUT:
-            self.warnings.append(_NO_CUT)
-        return control
+            yield (await self._nodes.control()).store
 
-    async def _read_catalog(
-        self, wanted: Collection[PartitionId]
-    ) -> tuple[ControlExport, Collection[PartitionId]]:
-        """Replace at least the `wanted` partitions. Return the control store, and the partitions that were replaced."""
-        with tempfile.TemporaryDirectory(dir=self.saver.target) as folder:
-            spool = Spool(Path(folder), partial(self._catalog_progress, 0, len(wanted)))
-            reading = await self._source.read_catalog(spool, wanted)
-            control = await self._source.control()
-            self.reading = reading
-            partitions = ALL_PARTITIONS if reading is Reading.CUT else wanted
-            for done, partition in enumerate(partitions):
-                await asyncio.to_thread(self._load, partition, spool.take(partition))
-                self._catalog_progress(done, len(partitions), self._catalog.size_bytes)
-        return control, partitions
+    async def cut(self, wanted: Collection[PartitionId], scratch: Path) -> Cut:
+        spool = Spool(scratch, counter(self._show, "downloading the catalog", 0))
+        reading = await self._nodes.read_catalog(spool, wanted)
+        is_cut = reading is Reading.CUT
 
-    def _load(self, partition: PartitionId, slices: Iterable[Slice]) -> None:
-        self._catalog.begin(partition)
-        self._catalog.add(partition, slices)
-        self._catalog.install(partition)
+        def load(catalog: CatalogCopy, partitions: Collection[PartitionId]) -> list[str]:
+            on_bytes = counter(self._show, "reading the catalog", spool.size_bytes)
+            for partition in partitions:
+                catalog.replace(partition, spool.take(partition, on_bytes))
+            return [_NO_CUT] if reading is Reading.NO_CUT else []
 
-    async def _read_data(
-        self, partitions: Collection[PartitionId], control: ControlExport
-    ) -> Failures:
-        async with self._source.drives(control.cluster) as drives:
-            reader_of = partial(
-                BlockReader,
-                drives=drives,
-                homes=control.data_rings(),
-                on_damage=lambda *_: None,
-                ways=Ways(drives.distance, ReadTimes()),
-            )
-            return await self.saver.save(self._catalog.extents(partitions), reader_of)
+        return Cut(await self._nodes.control(), load, is_one_moment=is_cut, has_all=is_cut)
 
-    def _count_blocks(self) -> int:
-        return sum(
-            single_copy(extent).blocks_count for _, extent in self._catalog.extents(ALL_PARTITIONS)
-        )
+    @asynccontextmanager
+    async def blocks(self, control: ControlExport) -> AsyncIterator[BlockRead]:
+        async with self._nodes.drives(control.store) as drives:
+            rings, ways = control.data_rings(), Ways(drives.distance, ReadTimes())
 
-    def _show(self, saved: int, copied_bytes: int) -> None:
-        self._progress(saved, max(saved, self._total), copied_bytes)
+            async def read(extent: Extent, block: int, start: int, length: int) -> Buffer:
+                reader = BlockReader(
+                    extent, drives=drives, homes=rings, on_damage=ignore, ways=ways
+                )
+                return await reader.read(block, start=start, length=length)
 
-
-def _earlier_drives(to: Path, cluster: str) -> list[Path]:
-    """Return the drives of the cluster's backups, newest first. Its backups as a standalone store may be erasure-coded."""
-    found = [path for path, saved in backups_in(to, cluster) if saved.is_cluster]
-    return [path / _DRIVE_FOLDER for path in reversed(found)]
+            yield read

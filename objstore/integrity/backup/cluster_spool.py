@@ -5,7 +5,7 @@ The WAL of a node grows until its export has been read. Pages are therefore stor
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -13,7 +13,8 @@ from typing import Final
 import msgspec
 
 from objstore.integrity.backup.file_errors import writing
-from objstore.metadata.sqlite.partition_rows import Slice
+from objstore.integrity.backup.progress import Counter
+from objstore.metadata.sqlite.partition_rows import Slice, verify
 from objstore.model.names import PartitionId
 
 __all__ = ["Spool"]
@@ -25,11 +26,13 @@ _LENGTH_BYTES: Final = 4
 class Spool:
     """A file for each partition. All methods block, and none syncs."""
 
-    def __init__(self, folder: Path, on_added: Callable[[int], None]) -> None:
-        """`on_added` gets the number of bytes that have arrived so far."""
+    def __init__(self, folder: Path, on_bytes: Counter) -> None:
         self._folder = folder
-        self._on_added = on_added
-        self._added_bytes = 0
+        self._on_bytes = on_bytes
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(path.stat().st_size for path in self._folder.iterdir())
 
     def add(self, partition: PartitionId, slices: Sequence[bytes]) -> None:
         path = self._folder / str(partition)
@@ -37,16 +40,17 @@ class Spool:
             for data in slices:
                 file.write(len(data).to_bytes(_LENGTH_BYTES, "big"))
                 file.write(data)
-                self._added_bytes += len(data)
-        self._on_added(self._added_bytes)
+        self._on_bytes(sum(map(len, slices)))
 
     def discard(self, *partitions: PartitionId) -> None:
         for partition in partitions:
             (self._folder / str(partition)).unlink(missing_ok=True)
 
-    def take(self, partition: PartitionId) -> Iterator[Slice]:
-        """Yield the rows of a partition, and then delete its file."""
+    def take(self, partition: PartitionId, on_bytes: Counter) -> Iterator[Slice]:
+        """Yield the verified rows of a partition, and then delete its file. Raises `CorruptRecord`."""
         with suppress(FileNotFoundError), (self._folder / str(partition)).open("rb") as file:
-            while length := file.read(_LENGTH_BYTES):
-                yield _SLICE.decode(file.read(int.from_bytes(length, "big")))
+            while length := int.from_bytes(file.read(_LENGTH_BYTES), "big"):
+                verify(piece := _SLICE.decode(file.read(length)))
+                on_bytes(_LENGTH_BYTES + length)
+                yield piece
         self.discard(partition)

@@ -3,6 +3,7 @@
 Each file is read in its own transaction, and the transactions are opened one after the other. They are opened again when a
 commit in between has made them inconsistent:
 
+- a catalog file has changed while the others were opened, so the copy could have a write and lack an earlier one;
 - a replica relies on a log entry that a majority of the voters lack, so the restored store could overrule it;
 - a bucket was created or deleted, so the control store and the catalog could disagree about it.
 
@@ -28,6 +29,7 @@ import apsw
 from objstore import machine
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.consensus import decode_membership
+from objstore.integrity.backup.progress import CatalogProgress, Counter, counter, ignore
 from objstore.machine import ThreadPool, give_back
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
@@ -36,13 +38,14 @@ from objstore.model.startup import StartupError
 from objstore.service.registry import BUCKETS
 from objstore.sqlite.file import PAGE_BYTES, open_private, open_reader
 
-__all__ = ["IF_LOST", "Replica", "copy_databases", "is_one_moment"]
+__all__ = ["IF_LOST", "Copied", "Replica", "copy_databases", "is_one_moment"]
 
 _TRIES: Final = 2_000
 _AGAIN_S: Final = 0.005
 _PAGES: Final = 4_096
 _CACHE_KIB: Final = 2_048
-_HOLD: Final = "SELECT 1 FROM partitions LIMIT 1"
+_VERSION: Final = "PRAGMA data_version"
+_HOLD: Final = "BEGIN; SELECT 1 FROM partitions WHERE 0; PRAGMA data_version"
 _REPLICAS: Final = """
 SELECT partition, membership, relies_on,
     coalesce((SELECT epoch FROM replica_log l WHERE l.partition=c.partition AND entry=relies_on), compacted_epoch),
@@ -80,17 +83,27 @@ class Replica(NamedTuple):
     has_epoch: int = 0
 
 
+class Copied(NamedTuple):
+    """The result of `copy_databases`."""
+
+    skipped: list[str]
+    """A warning for each file that could not be opened."""
+    is_one_moment: bool
+    """False if the server wrote so often that the partitions can be a few milliseconds apart."""
+
+
 def copy_databases(
     drives: Mapping[DriveId, tuple[Path, Path]],
     partitions_count: int = 0,
     *,
     needs_majority: bool = True,
-) -> list[str]:
+    show: CatalogProgress = ignore,
+) -> Copied:
     """Copy each drive's catalog and control store from the first directory of its pair to the second. Blocks.
 
     `partitions_count` is that of a replicated catalog. A file that cannot be opened is skipped if other drives have replicas.
-    Returns a warning for each such file. Raises `apsw.Error`, `OSError` or `StartupError` if a copy fails, the files lack a
-    partition, or the read transactions never become consistent. Without `needs_majority`, any replica of a partition is enough.
+    Raises `apsw.Error`, `OSError` or `StartupError` if a copy fails, the files lack a partition, or the read transactions never
+    become consistent. Without `needs_majority`, any replica of a partition is enough.
     """
     skipped: list[str] = []
     with ExitStack() as stack:
@@ -126,12 +139,14 @@ def copy_databases(
             partial(open_reader, cache_kib=_CACHE_KIB),
             lambda control: control.execute(_REVISION).get,
         )
-        _hold_together(catalogs, list(controls.values()), needs_majority=needs_majority)
+        is_still = _hold_together(catalogs, list(controls.values()), needs_majority=needs_majority)
+        pages_count = sum(source.pragma("page_count") for source in catalogs.values())
+        copy = partial(_copy, on_pages=counter(show, "copying the catalog", pages_count))
         with ThreadPool(len(drives)) as threads:
             for name, sources in ((CONTROL_FILE_NAME, controls), (CATALOG_FILE_NAME, catalogs)):
                 paths = [drives[drive][1] / name for drive in sources]
-                list(threads.map(_copy, sources.values(), paths))
-    return skipped
+                list(threads.map(copy, sources.values(), paths))
+    return Copied(skipped, is_still)
 
 
 def _hold_together(
@@ -139,20 +154,27 @@ def _hold_together(
     controls: Sequence[apsw.Connection],
     *,
     needs_majority: bool,
-) -> None:
-    """Open a read transaction on each database, such that their views are mutually consistent."""
-    for _ in range(_TRIES):
+) -> bool:
+    """Open a read transaction on each database, such that their views are mutually consistent.
+
+    Return whether all catalog files are at one moment. A server that never pauses for that long must not prevent its backup, so
+    the later tries only need each partition to be consistent.
+    """
+    for number in range(_TRIES):
         revisions = [control.execute(_REVISION).get for control in controls]
-        for catalog in catalogs.values():
-            catalog.execute("BEGIN")
-            catalog.execute(_HOLD).fetchall()
+        before = [catalog.execute(_VERSION).get for catalog in catalogs.values()]
+        held = [catalog.execute(_HOLD).get for catalog in catalogs.values()]
+        is_still = (
+            held[1:] == before[1:]
+        )  # All files then show the moment of the first one's transaction.
         bucket_changes = []
         for control, revision in zip(controls, revisions, strict=True):
             control.execute("BEGIN")
             bucket_changes += control.execute(_BUCKET_CHANGE, (revision, f"{BUCKETS}*")).fetchall()
-        found = {drive: _replicas(catalog) for drive, catalog in catalogs.items()}
-        if not bucket_changes and (not needs_majority or is_one_moment(found)):
-            return
+        if not bucket_changes and (is_still or 2 * number >= _TRIES):
+            found = {drive: _replicas(catalog) for drive, catalog in catalogs.items()}
+            if not needs_majority or is_one_moment(found):
+                return is_still
         for source in (*catalogs.values(), *controls):
             source.execute("COMMIT")
         time.sleep(_AGAIN_S)
@@ -197,7 +219,7 @@ def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
     return True
 
 
-def _copy(source: apsw.Connection, path: Path) -> None:
+def _copy(source: apsw.Connection, path: Path, on_pages: Counter) -> None:
     """Copy a database and end its read transaction. The server's WAL grows until then, so all other work comes later."""
     os.close(machine.open_file(path, os.O_CREAT | os.O_EXCL, stat.S_IRUSR | stat.S_IWUSR))
     with closing(open_private(path)) as target:
@@ -208,6 +230,7 @@ def _copy(source: apsw.Connection, path: Path) -> None:
             with target.backup("main", source, "main") as backup:
                 while not backup.done:
                     backup.step(_PAGES)
+                    on_pages(_PAGES if backup.remaining else 0)
                     if has_holes:
                         scanned_bytes = _release_zeros(path, scanned_bytes)
             source.execute("COMMIT")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from objstore import machine
 from objstore.clock import SystemClock
-from objstore.config.root_keys import STORE_KEY_FILE
+from objstore.integrity.backup.control_export import KEY_LOST
+from objstore.integrity.backup.linked_shards import ORIGINS_NAME
 from objstore.integrity.backup.manifest import (
     MANIFEST_COPY,
     MANIFEST_NAME,
@@ -26,11 +27,12 @@ from objstore.integrity.backup.manifest import (
     write_manifest,
 )
 from objstore.integrity.backup.packs import PACKS_NAME
+from objstore.integrity.backup.progress import CatalogProgress, Progress, ignore
 from objstore.integrity.backup.retention import surplus_backups
 from objstore.integrity.backup.shards import is_full
+from objstore.integrity.backup.unfinished import MARKER_NAME, Unfinished, keep_shards, series_of
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import DriveUnavailable, ObjstoreError
-from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.model.system_entries import is_system_entry
 from objstore.storage.layout import is_own_name
@@ -39,25 +41,31 @@ from objstore.storage.trash_lock import lock_folder
 from objstore.storage.volume_probe import check_locks
 
 __all__ = [
-    "KEY_LOST",
     "UNKNOWN_LOSS",
     "Backup",
-    "Progress",
+    "Request",
     "backup_errors",
     "clean_up",
     "write_backup",
 ]
 
-Progress = Callable[[int, int, int], None]
-"""Called with the shards saved, the total number of shards, and the bytes copied."""
-KEY_LOST: Final = (
-    f"no directory has an intact {STORE_KEY_FILE}, so the access keys in this backup cannot be used, and --keep removes "
-    "nothing: copy that file from an earlier backup into the store's directories"
-)
 UNKNOWN_LOSS: Final = (
     "the damage has no intact replica and may affect more objects than are listed, so --keep removes nothing: "
     "restore the store from an earlier backup, or copy its objects into a new store"
 )
+
+
+class Request(NamedTuple):
+    """What the operator asks of a backup."""
+
+    to: Path
+    keep: int = 0
+    """How many of the newest backups stay in `to`; 0 keeps all."""
+    verify_percent: int = 100
+    """Applies to the shards that the previous backup has."""
+    excluded_buckets: Collection[str] = ()
+    progress: Progress = ignore
+    catalog_progress: CatalogProgress = ignore
 
 
 class Backup(NamedTuple):
@@ -74,12 +82,16 @@ class Backup(NamedTuple):
     """Old or unfinished backups that could not be removed."""
     absence_step: str = ""
     """The next step if drives of the store were left out."""
+    notes: tuple[str, ...] = ()
+    """Facts for the operator that are no fault of the backup."""
+    buckets_count: int = 0
 
 
-def write_backup(to: Path, keep: int, fill: Callable[[Path, Instant], Backup]) -> Backup:
+def write_backup(to: Path, keep: int, fill: Callable[[Unfinished], Backup]) -> Backup:
     """Create a backup below `to`, then remove all but the newest `keep` (0 keeps all); blocks.
 
-    `fill` gets an empty temporary folder and the current time. It writes everything except the manifest.
+    `fill` gets an empty temporary folder, and writes everything except the manifest. If it fails, its shards stay for the next
+    run, unless the disk is full.
     """
     to.mkdir(exist_ok=True)
     with _locked(to):
@@ -88,27 +100,34 @@ def write_backup(to: Path, keep: int, fill: Callable[[Path, Instant], Backup]) -
         folder = _free_name(to, made // 1000)
         part = folder.with_suffix(UNFINISHED)
         part.mkdir(mode=0o700)
+        unfinished = Unfinished(part, made)
         try:
-            backup = fill(part, made)
+            with unfinished.syncing():
+                backup = fill(unfinished)
             earlier = (other.sequence + 1 for _, other in backups_in(to, backup.manifest.store))
             manifest = replace(backup.manifest, sequence=max([made, *earlier]))
             machine.sync_everything(part)
             write_manifest(part, manifest)
+            unfinished.remove_marker()
             part.rename(folder)
-        except BaseException:
-            shutil.rmtree(part, ignore_errors=True)
+        except BaseException as error:
+            if is_full(error) or not keep_shards(part):
+                shutil.rmtree(part, ignore_errors=True)
             raise
+        sync_directory(folder)
         sync_directory(to)
     return clean_up(backup._replace(folder=folder, manifest=manifest), keep)
 
 
 def clean_up(new: Backup, keep: int) -> Backup:
     """Remove the backups that `new` and `keep` make redundant, and return `new` with a warning for each failure; blocks."""
-    to, warnings = new.folder.parent, []
+    to, warnings, notes = new.folder.parent, [], list(new.notes)
     is_safe = keep and KEY_LOST not in new.warnings and UNKNOWN_LOSS not in new.warnings
     try:
         with _locked(to):
-            for path in surplus_backups(new.folder, new.manifest, keep) if is_safe else ():
+            for path in (
+                surplus_backups(new.folder, new.manifest, keep, notes.append) if is_safe else ()
+            ):
                 try:
                     if not all(os.access(at, os.W_OK) for at in (path, *path.glob("[0-9]*/"))):
                         raise PermissionError("it is write-protected")
@@ -117,10 +136,10 @@ def clean_up(new: Backup, keep: int) -> Backup:
                 except OSError as error:
                     warnings.append(f"{path} cannot be removed: {error.strerror or error}")
             sync_directory(to)
-            warnings += _remove_leftovers(to)
+            warnings += _remove_leftovers(to, new.manifest.store)
     except (OSError, StartupError) as error:
         warnings.append(f"old backups cannot be removed: {error}")
-    return new._replace(cleanup_warnings=tuple(warnings))
+    return new._replace(cleanup_warnings=tuple(warnings), notes=tuple(notes))
 
 
 @contextmanager
@@ -164,10 +183,18 @@ def _free_name(to: Path, made_s: int) -> Path:
         made_s += 1
 
 
-def _remove_leftovers(to: Path) -> list[str]:
-    """Delete what interrupted backups and removals have left. Return a warning for each failure."""
+def _remove_leftovers(to: Path, saved_store: str = "") -> list[str]:
+    """Delete what interrupted backups and removals have left. Return a warning for each failure.
+
+    The shards of an interrupted backup stay until its store is the `saved_store`.
+    """
     warnings = []
-    for path in filter(_is_leftover, to.glob(f"*{UNFINISHED}")):
+    for path in to.glob(f"*{UNFINISHED}"):
+        series = series_of(path)
+        if series is None and not _is_leftover(path):
+            continue
+        if series is not None and series.store != saved_store and keep_shards(path):
+            continue
         shutil.rmtree(path, ignore_errors=True)
         try:
             if path.exists():
@@ -182,9 +209,11 @@ def _is_leftover(path: Path) -> bool:
 
     def is_own(entry: Path) -> bool:
         if not (name := entry.name).isdigit():
-            return is_own_name(name) or name == MANIFEST_COPY or is_system_entry(name)
+            return (
+                is_own_name(name) or name in {MANIFEST_COPY, MARKER_NAME} or is_system_entry(name)
+            )
         names = {inner.name for inner in entry.iterdir() if not is_system_entry(inner.name)}
-        return names <= {PACKS_NAME, "origins"} or any(map(is_own_name, names))
+        return names <= {PACKS_NAME, ORIGINS_NAME} or any(map(is_own_name, names))
 
     with suppress(OSError):
         if OWN_NAME.fullmatch(path.stem) and not path.is_symlink():

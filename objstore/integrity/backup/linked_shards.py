@@ -22,9 +22,16 @@ from objstore.model.system_entries import is_system_entry
 from objstore.storage.format import ShardId, directory_name, parse_name
 from objstore.storage.layout import SHARDS_NAME, shard_path
 
-__all__ = ["forget_origins", "link_to_sibling", "remember_origin", "saved_path", "saved_shards"]
+__all__ = [
+    "ORIGINS_NAME",
+    "forget_origins",
+    "link_to_sibling",
+    "remember_origin",
+    "saved_path",
+    "saved_shards",
+]
 
-_ORIGINS_NAME: Final = "origins"
+ORIGINS_NAME: Final = "origins"
 
 
 def saved_shards(drive: Path) -> Iterator[ShardId]:
@@ -81,13 +88,13 @@ def remember_origin(drive: Path, shard_id: ShardId, *, is_backup: bool = True) -
 
 def forget_origins(drive: Path) -> None:
     with suppress(FileNotFoundError):
-        shutil.rmtree(drive / _ORIGINS_NAME)
+        shutil.rmtree(drive / ORIGINS_NAME)
 
 
 def _siblings(drive: Path, shard_id: ShardId) -> tuple[Path, Path]:
     """Return the path of a shard's origin in the index, and its path as a shard."""
     origin = shard_id.origin
-    return drive / _ORIGINS_NAME / directory_name(origin) / origin.name, shard_path(drive, origin)
+    return drive / ORIGINS_NAME / directory_name(origin) / origin.name, shard_path(drive, origin)
 
 
 def _move(path: Path, entry: Path) -> None:

@@ -78,8 +78,14 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     """Unreadable versions that had already been overwritten or deleted (`objstore.metadata.sqlite.superseded`)."""
     problems: tuple[str, ...] | None = None
     """Other faults, such as a missing directory. None if an earlier version made the backup without verifying its databases."""
-    is_cluster: bool = False
-    """`store` is a cluster. The backup holds it as a standalone store with one drive, which is restored under a new ID."""
+    is_one_copy: bool = msgspec.field(default=False, name="is_cluster")
+    """The backup holds the store as one with a single drive. Up to release 0.5.0, only a cluster's backup did."""
+    is_standalone: bool = False
+    """Set together with `is_one_copy` if the store was not a cluster."""
+    has_store_ids: bool = True
+    """Whether a backup with one copy may have files under the store's own data IDs (`block_layout.OneCopyLayout`)."""
+    excluded_buckets: tuple[str, ...] = ()
+    """The buckets of the store that the operator left out."""
     verified_percent: int = 100
     """The share of the shards linked from the previous backup that was read again. All other data was verified."""
     unverified_shards: int = 0
@@ -87,7 +93,7 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     rotation_end: int = 0
     """The sum of `verified_percent` over this backup and all before it. The next backup's share starts there."""
     is_one_moment: bool = False
-    """Whether all partitions of a cluster were saved at one moment. Not used for a standalone store, which always is."""
+    """Whether all partitions were saved at one moment. Releases up to 0.5.0 set it only for a cluster."""
     sequence: int = 0
     """`made`, or more if that is needed to exceed the store's other backups in the folder. 0 up to release 0.3.0."""
 
@@ -95,6 +101,10 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     def is_complete(self) -> bool:
         """Whether the backup was verified and had no fault of any kind."""
         return self.problems == () and not self.unreadable
+
+    @property
+    def is_cluster(self) -> bool:
+        return self.is_one_copy and not self.is_standalone
 
     @property
     def catalog_file(self) -> str:

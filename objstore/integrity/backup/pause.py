@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -13,6 +11,7 @@ import apsw
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.replica import TERM_KEY
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
+from objstore.integrity.backup.catalog_move import run_blocking
 from objstore.jobs.pauses import pause_all
 from objstore.model.errors import Corrupt, ObjstoreError
 from objstore.model.startup import StartupError
@@ -33,14 +32,13 @@ def pause_restored_store(directories: Iterable[Path]) -> None:
             term = reader.get(TERM_KEY)
             ranks[path] = (0 if term is None else int(term.value), reader.revision())
     is_paused, cause = False, "no replica can be read"
-    with ThreadPoolExecutor(1) as thread:  # The caller may be running an event loop.
-        for path, rank in ranks.items():
-            is_newest = rank == max(ranks.values())
-            try:
-                thread.submit(asyncio.run, _pause(path, is_newest=is_newest)).result()
-                is_paused |= is_newest
-            except (ObjstoreError, apsw.Error) as error:
-                cause = str(error)
+    for path, rank in ranks.items():
+        is_newest = rank == max(ranks.values())
+        try:
+            run_blocking(_pause(path, is_newest=is_newest))
+            is_paused |= is_newest
+        except (ObjstoreError, apsw.Error) as error:
+            cause = str(error)
     if not is_paused:
         raise StartupError(
             f"the restored {CONTROL_FILE_NAME} cannot be written to pause the background jobs: {cause}",

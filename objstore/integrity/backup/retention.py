@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from objstore.config.text import printable
@@ -20,14 +21,17 @@ from objstore.storage.open_shards import verify_file
 __all__ = ["surplus_backups"]
 
 
-def surplus_backups(folder: Path, new: BackupManifest, keep: int) -> Iterator[Path]:
+def surplus_backups(
+    folder: Path, new: BackupManifest, keep: int, on_note: Callable[[str], None]
+) -> Iterator[Path]:
     """Yield the store's backups beyond the newest `keep`, counted from the one in `folder`; blocks.
 
-    The newest complete backup stays, and so do the last ones that can hold objects which the new one lacks. A backup that
-    the operator has named stays and does not count. Nor does a copy count, or a backup that has lost files.
+    The newest complete backup stays, and so do the last ones that can hold objects or buckets which the new one lacks. A
+    backup that the operator has named stays and does not count. Nor does a copy count, or a backup that has lost files.
     """
     has_complete, counted = new.is_complete, {new}
     lacking, superseded = _names(new.unreadable), _names(new.superseded)
+    excluded = set(new.excluded_buckets)
     older = [
         (path, manifest)
         for path, manifest in reversed(backups_in(folder.parent, new.store))
@@ -38,19 +42,36 @@ def surplus_backups(folder: Path, new: BackupManifest, keep: int) -> Iterator[Pa
         superseded_here = superseded - _names(manifest.unreadable + manifest.superseded)
         # A backup of an earlier version does not record its problems, so it may be the complete one.
         may_be_complete = not (manifest.problems or manifest.unreadable)
-        is_needed = only_here or superseded_here or (may_be_complete and not has_complete)
+        buckets_here = excluded & _buckets_in(path, manifest) if excluded else set()
+        is_needed = (
+            only_here or superseded_here or buckets_here or (may_be_complete and not has_complete)
+        )
+        if buckets_here and len(counted) >= keep:
+            names = ", ".join(sorted(buckets_here))
+            on_note(
+                f"--keep has not removed {path}, because no newer backup has these buckets: {names}."
+            )
         if len(counted) >= keep and not is_needed:
             yield path
             continue
         # A backup with problems may lack objects that it does not list.
         may_replace = is_needed and not manifest.problems and position < len(older)
-        if not _is_intact(path, manifest, is_thorough=bool(may_replace)):
+        is_for_damage = only_here or superseded_here or not has_complete
+        if not _is_intact(path, manifest, is_thorough=bool(may_replace and is_for_damage)):
             continue
         counted.add(manifest)
         if may_replace:
+            excluded -= buckets_here
             lacking -= only_here
             superseded -= superseded_here
             has_complete |= manifest.is_complete
+
+
+def _buckets_in(folder: Path, manifest: BackupManifest) -> set[str]:
+    with suppress(OSError, StartupError):
+        layout = read_layout([folder / drive.folder for drive in manifest.drives])
+        return set(() if layout is None else layout.buckets.values())
+    return set()
 
 
 def _is_intact(folder: Path, manifest: BackupManifest, *, is_thorough: bool) -> bool:

@@ -6,15 +6,15 @@ it, so every shard has its turn, also if the percentage changes.
 
 from __future__ import annotations
 
-from pathlib import Path
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import xxhash
 
-from objstore.integrity.backup.manifest import backups_in
+from objstore.integrity.backup.manifest import BackupManifest
 from objstore.storage.format import ShardId
 
-__all__ = ["EVERYTHING", "Rotation", "next_rotation"]
+__all__ = ["Rotation", "next_rotation"]
 
 _GROUPS: Final = 100
 
@@ -38,12 +38,11 @@ class Rotation(NamedTuple):
         return (group - self.start) % _GROUPS < self.percent
 
 
-EVERYTHING: Final = Rotation(0, _GROUPS)
+def next_rotation(earlier: Sequence[BackupManifest], percent: int, *, is_resumed: bool) -> Rotation:
+    """Return the turn of the backup that follows the `earlier` ones of its series, oldest first.
 
-
-def next_rotation(to: Path, store: str, percent: int) -> Rotation:
-    """Return the turn of a store's next backup below `to`. After a backup that was not verified, it covers everything."""
-    earlier = [manifest for _, manifest in backups_in(to, store)]
-    is_trusted = bool(earlier) and earlier[-1].problems is not None
+    It covers everything after a backup that was not verified, and if there is nothing to take files from.
+    """
+    is_trusted = earlier[-1].problems is not None if earlier else is_resumed
     start = max((manifest.rotation_end for manifest in earlier), default=0)
     return Rotation(start, percent if is_trusted else _GROUPS)

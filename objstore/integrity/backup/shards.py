@@ -2,7 +2,7 @@
 
 A link shares its bytes with the source, which may have been damaged since it was last verified. A file that fails is therefore
 replaced by the next source: the previous backup, the store, the trash of its drives, and then the older backups.
-Only a link from the previous backup can remain unverified, if the operator asks for that (`objstore.integrity.backup.rotation`).
+Only a file from the previous backup or an interrupted run can remain unverified, if the operator asks for that (`rotation`).
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ import apsw
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin, saved_path
 from objstore.integrity.backup.rotation import Rotation
+from objstore.integrity.backup.unfinished import Reuse, Unfinished
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.model.errors import Corrupt, CorruptShard, ShardMissing
 from objstore.model.names import DriveId
@@ -28,12 +29,20 @@ from objstore.model.objects import Extent
 from objstore.replication.coding import shard_bytes
 from objstore.replication.data_rings import DataRings
 from objstore.sqlite.file import NO_SPACE
-from objstore.storage.format import PREFIX_BYTES, ShardId
+from objstore.storage.format import PREFIX_BYTES, NewShard, ShardId, encode_prefix
 from objstore.storage.layout import shard_path
 from objstore.storage.open_shards import verify_file
 from objstore.storage.trash import trash_paths
 
-__all__ = ["ShardSaver", "copy_shard", "is_full", "link", "link_shard", "link_unless_due"]
+__all__ = [
+    "ShardSaver",
+    "copy_shard",
+    "is_full",
+    "link",
+    "link_shard",
+    "link_unless_due",
+    "write_shard",
+]
 
 _HOPELESS: Final = (errno.ENOENT, errno.EROFS, *NO_SPACE)
 """Link errors that would also make a copy fail."""
@@ -48,6 +57,7 @@ class ShardSaver:
     targets: Mapping[DriveId, Path]
     earlier: Sequence[Mapping[DriveId, Path]]
     """The same directories in the earlier backups, newest first."""
+    unfinished: Unfinished
     rings: DataRings
     rotation: Rotation
     saved: int = 0
@@ -98,17 +108,18 @@ class ShardSaver:
             return  # The walk can return an extent twice.
         target.parent.mkdir(parents=True, exist_ok=True)
         previous = self.earlier[0].get(home) if self.earlier else None
-        copied_bytes, is_unverified = 0, False
+        copied_bytes, reuse = 0, Reuse.VERIFIED
         if not link_to_sibling(drive, shard_id):
-            is_unverified = link_unless_due(
-                previous, target, shard_id, payload_bytes, self.rotation
-            )
-            if not is_unverified:
+            wanted = target, shard_id, payload_bytes, self.rotation
+            reuse = self.unfinished.take_over(drive, *wanted)
+            if reuse is Reuse.NONE and link_unless_due(previous, *wanted):
+                reuse = Reuse.UNVERIFIED
+            if reuse is Reuse.NONE:
                 copied_bytes = self._save_verified(damaged, home, shard_id, target)
             remember_origin(drive, shard_id)
         with self._counting:
             self.saved += 1
-            self.unverified += is_unverified
+            self.unverified += reuse is Reuse.UNVERIFIED
             self.copied_bytes += copied_bytes
 
     def _save_verified(
@@ -203,7 +214,20 @@ def copy_shard(source: Path, target: Path, shard_id: ShardId) -> int:
         raise
 
 
-def is_full(error: Exception) -> bool:
+def write_shard(drive: Path, shard: NewShard) -> None:
+    """Create and verify the file of a shard, without syncing it. Raises `OSError`."""
+    shard_id = shard.header.shard_id
+    path = shard_path(drive, shard_id)
+    with writing(path), path.open("xb") as file:
+        file.write(encode_prefix(shard))
+        file.write(shard.payload)
+    try:
+        verify_file(path, shard_id)
+    except Corrupt as error:
+        raise OSError(errno.EIO, "the file differs from what was written", str(path)) from error
+
+
+def is_full(error: BaseException) -> bool:
     """Return whether an error is due to a full disk or an exceeded disk quota."""
     return isinstance(error, apsw.FullError) or (
         isinstance(error, OSError) and error.errno in NO_SPACE

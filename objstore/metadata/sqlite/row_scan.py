@@ -7,7 +7,7 @@ that the server moves meanwhile can be verified twice or not at all.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import apsw
@@ -51,12 +51,15 @@ _Finding: TypeAlias = Extent | DamagedRow
 
 
 def scan_partition(
-    connection: apsw.Connection, partition: PartitionId, ahead: ReadAhead | None = None
+    connection: apsw.Connection,
+    partition: PartitionId,
+    ahead: ReadAhead | None = None,
+    on_versions: Callable[[int], None] = lambda _: None,
 ) -> Iterator[_Finding]:
     """Verify a partition's rows. Yield a `DamagedRow` for each damaged one, and the data extent of each intact version or part.
 
     Unless the rows that it saw match the usage counters, the last step counts them again in one transaction. That can raise
-    `LongReadStopped`.
+    `LongReadStopped`. `on_versions` gets the number of intact versions in each page of rows.
     """
     try:
         verifier, counts = (
@@ -66,9 +69,9 @@ def scan_partition(
         # An open cursor would hold a transaction.
         for bucket_id, number in list(verifier.buckets()):
             scopes = [Scope(table, number, bucket_id) for table in TABLES if table.is_of_bucket]
-            yield from _scan(connection, verifier, scopes, counts)
+            yield from _scan(connection, verifier, scopes, counts, on_versions)
         scopes = [Scope(table, partition, b"") for table in TABLES if not table.is_of_bucket]
-        yield from _scan(connection, verifier, scopes, counts)
+        yield from _scan(connection, verifier, scopes, counts, on_versions)
         counters: list[Any] = connection.execute(_COUNTERS, (partition,)).fetchall()
         if any(counts[bucket_id] != count for bucket_id, count in counters):
             with long_read(connection):
@@ -78,19 +81,25 @@ def scan_partition(
 
 
 def _scan(
-    connection: apsw.Connection, verifier: RowVerifier, scopes: list[Scope], counts: Counter[bytes]
+    connection: apsw.Connection,
+    verifier: RowVerifier,
+    scopes: list[Scope],
+    counts: Counter[bytes],
+    on_versions: Callable[[int], None],
 ) -> Iterator[_Finding]:
     damaged_parts: dict[str, str] = {}
     """The error messages of damaged multipart parts, by upload ID. They are reported later, with the part's object or upload."""
     for scope in scopes:
         after: tuple[Any, ...] | None = ()
         while after is not None:
+            before = counts[scope.bucket_id]
             connection.execute("SAVEPOINT page")
             try:
                 findings, after = _page(verifier, scope, after, damaged_parts, counts)
             finally:
                 if connection.in_transaction:  # Some errors end it.
                     connection.execute("RELEASE page")
+            on_versions(counts[scope.bucket_id] - before)
             yield from findings
     yield from map(DamagedRow, damaged_parts.values())
 

@@ -37,11 +37,11 @@ def few_partitions(count: int) -> dict[str, Any]:
         "objstore.drives.local_catalog.METADATA_PARTITIONS": count,
         "objstore.cluster.ring_builder.METADATA_PARTITIONS": count,
         "objstore.membership.health.voter_survey.METADATA_PARTITIONS": count,
-        "objstore.integrity.backup.cluster.ALL_PARTITIONS": [*range(count)],
+        "objstore.integrity.backup.one_copy.ALL_PARTITIONS": [*range(count)],
         "objstore.integrity.scrub.replacement._PARTITIONS": [*range(count)],
         "objstore.replication.data_rings.DATA_PARTITIONS": 64,
         "objstore.replication.layouts.DATA_PARTITIONS": 64,
-        "objstore.integrity.backup.cluster_control.DATA_PARTITIONS": 64,
+        "objstore.integrity.backup.control_export.DATA_PARTITIONS": 64,
     }
 
 

@@ -9,7 +9,7 @@ from hashlib import sha1
 import apsw
 import pytest
 
-from objstore.integrity.backup.catalog_chunks import pack_pages, unpack_catalog
+from objstore.integrity.backup.catalog_chunks import pack_pages, unpack_pages
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.sqlite import file
 from objstore.metadata.sqlite import statements as sql
@@ -111,7 +111,7 @@ def test_backup_of_large_pages_omits_exactly_the_free_ones(tmp_path):
         used_count = connection.pragma("page_count") - connection.pragma("freelist_count")
     written_bytes = pack_pages(tmp_path / "backup", [], is_intact=True)
     assert written_bytes < 1.1 * used_count * HARD_DISK_PAGE_BYTES
-    assert unpack_catalog(tmp_path / "backup", tmp_path, has_rows=False) == ""
+    assert unpack_pages(tmp_path / "backup", tmp_path) == ""
     with opened(tmp_path, is_large=False) as connection:
         assert connection.pragma("integrity_check") == "ok"
         assert connection.execute("SELECT id, data FROM inline").fetchall() == kept

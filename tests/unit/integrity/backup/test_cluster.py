@@ -7,18 +7,22 @@ import errno
 import os
 import random
 import shutil
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import boto3
 import pytest
 from click.testing import CliRunner
 
-from objstore.cli.backup import backup, restore
+from objstore.cli.backup import backup
 from objstore.cli.cluster import backup_source
 from objstore.cli.cluster.backup_source import find_cluster
-from objstore.integrity.backup import cluster, cluster_data
-from objstore.integrity.backup.catalog_chunks import unpack_catalog
+from objstore.cli.restore import restore
+from objstore.integrity.backup import block_layout, blocks, one_copy
+from objstore.integrity.backup.catalog_chunks import unpack_rows
+from objstore.integrity.backup.catalog_copy import CatalogCopy
 from objstore.integrity.backup.cluster import create_cluster_backup
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
@@ -30,7 +34,6 @@ from objstore.model.startup import StartupError
 from objstore.storage.layout import read_identity
 from tests.kit.catalogues.tiny_stores import PARTITIONS, TinyServer
 from tests.kit.fakes.cluster_front import ClusterFront
-from tests.kit.waiting import wait_until
 from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_upload
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")
@@ -57,7 +60,12 @@ class Scene:
         return [path for drive in self.directories for path in drive.glob("shards/*/*")]
 
     def back_up(self, **options):
-        return create_cluster_backup(find_cluster(self.front.given, {}, None), self.to, **options)
+        return create_cluster_backup(
+            find_cluster(self.front.given, {}, None), Request(self.to, **options)
+        )
+
+    def back_up_drives(self, *, is_one_copy=True, **options):
+        return create_backup(self.directories, Request(self.to, **options), is_one_copy=is_one_copy)
 
     def serve(self, made):
         """Restore a backup and return a client of it."""
@@ -69,13 +77,13 @@ class Scene:
 
 @pytest.fixture
 def scene(request, tmp_path, monkeypatch):
-    monkeypatch.setattr(cluster, "PAUSE_S", 0)
+    monkeypatch.setattr(one_copy, "PAUSE_S", 0)
     monkeypatch.setattr(backup_source, "RETRY_S", 0.01)
     with ExitStack() as stack:
         scene = Scene(stack, tmp_path, getattr(request, "param", 2))
         # Reading the empty partitions would take most of the time.
         (bucket_id,) = read_layout(scene.directories).buckets
-        monkeypatch.setattr(cluster, "ALL_PARTITIONS", partitions_of(bucket_id, 1))
+        monkeypatch.setattr(one_copy, "ALL_PARTITIONS", partitions_of(bucket_id, 1))
         yield scene
 
 
@@ -93,9 +101,9 @@ def once(action):
 
 @pytest.mark.parametrize("scene", [4], indirect=True)
 def test_erasure_coded_data_is_restored_as_one_copy_while_a_node_is_down(scene, monkeypatch):
-    monkeypatch.setattr(cluster, "ALL_PARTITIONS", ALL_PARTITIONS)
+    monkeypatch.setattr(one_copy, "ALL_PARTITIONS", ALL_PARTITIONS)
     monkeypatch.setattr(export, "PAGE_BYTES", 100)
-    monkeypatch.setattr(cluster_data, "_BLOCK_BYTES_MAX", 2**20)
+    monkeypatch.setattr(block_layout, "BLOCK_BYTES", 3 * 2**18)
     fill(scene.client)
     scene.front.stop(3)
     shown = []
@@ -160,7 +168,7 @@ def test_data_that_is_overwritten_and_purged_after_the_export_is_replaced(scene)
 
 
 def test_buckets_that_come_and_go_during_the_backup_are_whole_or_absent(scene, monkeypatch):
-    monkeypatch.setattr(cluster, "ALL_PARTITIONS", ALL_PARTITIONS)
+    monkeypatch.setattr(one_copy, "ALL_PARTITIONS", ALL_PARTITIONS)
     scene.client.create_bucket(Bucket="deleted")
     scene.client.put_object(Bucket="deleted", Key="key", Body=b"inline")
     scene.put("key")
@@ -232,7 +240,7 @@ def test_a_backup_whose_cuts_all_expire_is_made_and_says_so(scene, monkeypatch):
 
 @pytest.mark.system
 @pytest.mark.parametrize("count", [pytest.param(2, marks=pytest.mark.extended), 4])
-def test_a_backup_is_restored_onto_several_drives_and_regains_redundancy(scene, tmp_path, count):
+def test_a_backup_is_restored_onto_several_drives_with_their_redundancy(scene, tmp_path, count):
     bodies = {str(number): LARGE[number:200_000] for number in range(60)}
     for key, body in bodies.items():
         scene.put(key, body)
@@ -240,13 +248,14 @@ def test_a_backup_is_restored_onto_several_drives_and_regains_redundancy(scene, 
     scene.client.copy_object(Bucket=BUCKET, Key="copy", CopySource=f"{BUCKET}/0")
     made, places = scene.back_up(), [tmp_path / f"new-{number}" for number in range(count)]
     result = run(restore, made.folder, *(f"--to={place}" for place in places))
-    assert (result.return_value, "has one copy" in result.stdout) == (0, True), result.stderr
-    held = [len(list(place.glob("shards/*/*"))) for place in places]
-    assert (min(held) > 0, sum(held)) == (True, made.manifest.shards)
+    text = (
+        "survives the loss of any 1 of its 4"
+        if count == 4
+        else "the catalog has no replica to spare"
+    )
+    assert (result.return_value, text in result.stdout) == (0, True), result.output
     assert check_store(places).is_whole
     bodies |= {"inline": b"inline", "copy": bodies["0"]}
-    with TinyServer(places) as server:
-        wait_until(lambda: b"\nobjstore_data_in_place 1" in server.get("/_/metrics")[1])
     shutil.rmtree(places[-1])
     with TinyServer(places[:-1]) as server:
         client = server.client()
@@ -268,8 +277,8 @@ def test_damage_to_the_saved_rows_is_reported_wherever_it_is(scene, tmp_path):
             1, 256
         )
         path.write_bytes(content)
-        (tmp_path / str(turn)).mkdir()
-        assert unpack_catalog(folder / "1", tmp_path / str(turn), has_rows=True)
+        with closing(CatalogCopy(tmp_path / f"{turn}.sqlite")) as catalog:
+            assert unpack_rows(folder / "1", catalog)
     result = run(restore, folder, "--to", scene.restored)
     assert (result.return_value, "catalog in the backup is damaged" in result.stderr) == (1, True)
 
@@ -305,7 +314,7 @@ def test_a_full_backup_disk_leaves_nothing(scene, monkeypatch):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     scene.put("key")
-    monkeypatch.setattr(cluster_data, "_write", write)
+    monkeypatch.setattr(blocks, "write_shard", write)
     with pytest.raises(StartupError, match="not enough free space"):
         scene.back_up()
     assert list(scene.to.iterdir()) == []

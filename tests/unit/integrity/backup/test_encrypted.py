@@ -11,7 +11,7 @@ from botocore.exceptions import ClientError
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
-from objstore.integrity.backup import cluster
+from objstore.integrity.backup import one_copy
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.master_keys import master_key_notes
 from objstore.integrity.store_reader import read_layout
@@ -86,7 +86,7 @@ def test_a_backup_restores_after_rotation_and_needs_the_secret_key(
             front = stack.enter_context(ClusterFront(drives, tmp_path / "cluster.key"))
             source = [f"--{name.replace('_', '-')}={text}" for name, text in front.given.items()]
             (bucket_id,) = read_layout(drives).buckets
-            monkeypatch.setattr(cluster, "ALL_PARTITIONS", partitions_of(bucket_id, 1))
+            monkeypatch.setattr(one_copy, "ALL_PARTITIONS", partitions_of(bucket_id, 1))
         assert "That key is not in the backup" in run("backup", *source, "--to", tmp_path / "to")
     ((folder, _),) = backups_in(tmp_path / "to")
     assert "kms_secret_key_file" in run("restore", folder, "--to", restored)

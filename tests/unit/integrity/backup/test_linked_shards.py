@@ -11,6 +11,7 @@ import boto3
 import pytest
 
 from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Request
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
@@ -58,7 +59,7 @@ def share(scene):
 @pytest.mark.parametrize("filesystem", ["other", "linkless"])
 @pytest.mark.parametrize(("scene", "is_cluster"), [(1, False), (2, True)], indirect=["scene"])
 def test_each_origin_is_saved_and_restored_once(scene, monkeypatch, filesystem, is_cluster):
-    back_up = scene.back_up if is_cluster else partial(create_backup, scene.directories, scene.to)
+    back_up = scene.back_up if is_cluster else partial(scene.back_up_drives, is_one_copy=False)
     mount(monkeypatch, scene.to, filesystem)
     share(scene)
     first = back_up()
@@ -72,7 +73,7 @@ def test_each_origin_is_saved_and_restored_once(scene, monkeypatch, filesystem, 
     targets = [scene.restored.with_name(name) for name in ("xyz" if is_cluster else "x")]
     restored = restore_backup(made.folder, targets)
     assert restored.damaged + restored.unreadable + restored.warnings == []
-    assert (stored_bodies(*targets), check_store(targets).is_whole) == (2, True)
+    assert (stored_bodies(*targets), check_store(targets).is_whole) == (2 * len(targets), True)
     with TinyServer(targets) as server:
         client = boto3.client("s3", **server.client_arguments())
         for key, body in (("a", BODY[::-1]), ("kept/5", BODY), ("kept/9-copy", BODY)):
@@ -83,10 +84,10 @@ def test_each_origin_is_saved_and_restored_once(scene, monkeypatch, filesystem, 
 def test_a_lost_origin_is_reported_under_every_name_and_saved_again(scene, monkeypatch):
     mount(monkeypatch, scene.to, "linkless")
     share(scene)
-    first = create_backup(scene.directories, scene.to).folder
+    first = create_backup(scene.directories, Request(scene.to)).folder
     missing, truncated = first.glob("1/origins/*/*")
     missing.unlink()
     truncated.write_bytes(truncated.read_bytes()[:-1])
     assert len(restore_backup(first, [scene.restored]).unreadable) == 2 * COPIES + 1
-    second = create_backup(scene.directories, scene.to)
+    second = create_backup(scene.directories, Request(scene.to))
     assert (second.manifest.is_complete, stored_bodies(second.folder)) == (True, 2)

@@ -1,45 +1,76 @@
-"""The catalog of a cluster backup: images of all partitions, merged into the single file of a standalone store."""
+"""A new catalog in the single file of a standalone store, merged from the images of all partitions."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+import apsw
+import msgspec
 from msgspec.structs import replace
 
 from objstore.consensus import ReplicaId
+from objstore.integrity.backup.selection import ALL_ROWS
+from objstore.integrity.store_reader import intact_extents
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.sqlite.bucket_columns import versioning_in
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.packed_records import PackingPermit, unpacked
-from objstore.metadata.sqlite.partition_rows import Slice, verify
-from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
+from objstore.metadata.sqlite.partition_rows import Slice
 from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.state_machine.bucket_partitions import versioning_rank
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
+from objstore.model.errors import Corrupt
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody
 from objstore.model.versioned import RecordCodec, is_sealed
 
-__all__ = ["CatalogCopy"]
+__all__ = ["ROW_ERRORS", "CatalogCopy"]
 
+ROW_ERRORS: Final = (
+    *(msgspec.DecodeError, Corrupt, LookupError, TypeError, ValueError, OverflowError),
+    *(apsw.ConstraintError, apsw.BindingsError, apsw.MismatchError, RecursionError),
+)
+"""What damaged rows can cause, or intact ones whose bucket was among damaged rows."""
 _COPY: Final = (ReplicaId("backup"), 0)
-_BATCH: Final = 256
 _OMITTED: Final = frozenset({"gc", "repair", "results"})
-"""The queues refer to the cluster's drives, and the results to its requests in flight."""
+"""The queues refer to the source's drives, and the results to its requests in flight."""
 _CODECS: Final[dict[str, RecordCodec[Any]]] = {
     "objects": VERSION_CODEC,
     "versions": VERSION_CODEC,
     "parts": PART_CODEC,
 }
+_DROP_UNUSED_PARTS: Final = f"""
+CREATE TEMP TABLE used (id TEXT PRIMARY KEY) WITHOUT ROWID;
+INSERT OR IGNORE INTO used SELECT upload_id FROM uploads;
+INSERT OR IGNORE INTO used SELECT upload_of({unpacked("objects")}) FROM objects WHERE inline_id IS NULL;
+INSERT OR IGNORE INTO used SELECT upload_of({unpacked("versions")}) FROM versions WHERE inline_id IS NULL;
+DELETE FROM inline WHERE id IN (SELECT inline_id FROM parts WHERE upload_id NOT IN used);
+DELETE FROM parts WHERE upload_id NOT IN used;
+DROP TABLE used
+"""  # noqa: S608 - constants
+_RECOUNT: Final = """
+UPDATE shards SET
+    (objects, versions, size_bytes) = (SELECT count(*), count(*), coalesce(sum(size), 0) FROM objects WHERE shard=number),
+    uploads = (SELECT count(*) FROM uploads WHERE shard=number),
+    part_bytes = (SELECT coalesce(sum(size), 0) FROM uploads JOIN parts USING (shard, upload_id) WHERE shard=number);
+UPDATE shards SET (versions, delete_markers, size_bytes) = (
+    SELECT shards.versions + coalesce(sum(NOT is_delete_marker), 0), coalesce(sum(is_delete_marker), 0),
+        shards.size_bytes + coalesce(sum(size), 0)
+    FROM versions WHERE shard=number AND key<x'ff'
+)
+"""
 
 
 class CatalogCopy:
-    """A new catalog file. It has no journal, because a failed backup is discarded. All methods block."""
+    """A new catalog file. It has no journal, because it is discarded after a failure. All methods block."""
 
     def __init__(self, path: Path) -> None:
+        self.selection = ALL_ROWS
+        """The rows that `add` and `replace` store."""
         self._connection = open_catalog_writer(path)
         self._execute = self._connection.execute
         self._connection.pragma("journal_mode", "OFF")
@@ -48,50 +79,49 @@ class CatalogCopy:
         self._stage = ImageStage(self._connection, InlineIds(self._connection), permit)
         self._execute("BEGIN")
 
-    @property
-    def size_bytes(self) -> int:
-        return int(self._connection.pragma("page_count") * self._connection.pragma("page_size"))
-
     def close(self) -> None:
-        """Close the file. It is valid only after `finish` or `commit`."""
+        """Close the file. It is valid only after `finish`."""
         self._connection.close()
+
+    def replace(self, partition: PartitionId, slices: Iterable[Slice]) -> None:
+        """Replace the rows of a partition. After an error, it has the rows that it had before."""
+        self.begin(partition)
+        self.add(partition, slices)
+        self.install(partition)
 
     def begin(self, partition: PartitionId) -> None:
         """Start an image of a partition, and discard an unfinished one."""
         self._stage.begin(partition, _COPY)
 
     def add(self, partition: PartitionId, slices: Iterable[Slice]) -> None:
-        """Add slices to the image. Raises `CorruptRecord`."""
+        """Add slices to the image. They are not verified, so that a later check can name the objects of damaged rows."""
         for piece in slices:
-            if piece.table not in _OMITTED:
-                verify(piece)
-                self._stage.add(partition, _COPY, piece)
-
-    def add_unverified(self, partition: PartitionId, slices: Iterable[Slice]) -> None:
-        """Add slices whose rows may be damaged, so that a later check can name their objects."""
-        for piece in slices:
-            self._stage.add(partition, _COPY, piece)
+            if piece.table not in _OMITTED and (selected := self.selection.rows_in(piece)):
+                self._stage.add(partition, _COPY, selected)
 
     def install(self, partition: PartitionId) -> None:
         """Replace the rows of a partition with the finished image."""
         self._stage.install(partition)
         self._purge(doomed(partition))
 
-    def extents(self, partitions: Iterable[PartitionId]) -> Iterator[tuple[PartitionId, Extent]]:
-        """Yield the extents of all versions and parts, as the cluster stores them; some may come twice."""
-        for partition in partitions:
-            position: ReferencePosition | None = ReferencePosition()
-            while position is not None:
-                found, position = read_references(
-                    self._execute, partition, position, _BATCH, with_garbage=False
-                )
-                yield from ((partition, reference.extent) for reference in found)
+    def partitions(self) -> list[PartitionId]:
+        """Return the partitions that have buckets."""
+        rows: list[Any] = self._execute(
+            "SELECT DISTINCT partition FROM shards WHERE partition>=0 ORDER BY 1"
+        ).fetchall()
+        return [row[0] for row in rows]
+
+    def extents(self, partitions: Iterable[PartitionId] | None = None) -> Iterator[Extent]:
+        """Yield the extents of all versions and parts, as the source stores them; some may come twice."""
+        self._execute("COMMIT; BEGIN")  # A damaged partition is read through another connection.
+        for partition in self.partitions() if partitions is None else partitions:
+            yield from intact_extents(self._connection, partition)
 
     def keep_buckets(self, buckets: Iterable[BucketRecord]) -> set[BucketId]:
         """Make the partitions of each bucket agree, remove all other buckets, and return the IDs of those that remain.
 
         A bucket operation changes its partitions one by one, so their images can show different steps of it. A bucket that
-        lacks a partition was created or deleted during the backup, and is removed.
+        lacks a partition was created or deleted during the backup, or is not selected, and is removed.
         """
         kept = {bucket.bucket_id for bucket in buckets if self._reconcile(bucket)}
         row: Any
@@ -101,6 +131,9 @@ class CatalogCopy:
                 hidden = doomed(partition)
                 self._execute("UPDATE shards SET partition=? WHERE number=?", (hidden, number))
                 self._purge(hidden)
+        if self.selection.prefix:
+            self._drop_unused_parts()
+            self._execute(_RECOUNT)
         return kept
 
     def finish(self, relocate: Callable[[Extent], Extent]) -> None:
@@ -110,7 +143,7 @@ class CatalogCopy:
 
         def relocated(*arguments: Any) -> Any:
             table, record = arguments
-            value = None if is_sealed(record) else _CODECS[table].decode(record)
+            value = _decoded(_CODECS[table], record)
             if value is None or value.body.extent is None:
                 return record
             body = ExtentBody(relocate(value.body.extent))
@@ -122,10 +155,17 @@ class CatalogCopy:
                 f"UPDATE {table} SET record=relocated(?, {unpacked(table)}) WHERE inline_id IS NULL",  # noqa: S608 - constants
                 (table,),
             )
-        self.commit()
-
-    def commit(self) -> None:
         self._execute("COMMIT")
+
+    def _drop_unused_parts(self) -> None:
+        """Delete the parts of the keys that are not selected. Their rows have no key, so `add` has taken them all."""
+
+        def upload_of(*arguments: Any) -> Any:
+            version = _decoded(VERSION_CODEC, arguments[0])
+            return None if version is None else version.body.upload_id
+
+        self._connection.create_scalar_function("upload_of", upload_of, 1)
+        self._execute(_DROP_UNUSED_PARTS)
 
     def _reconcile(self, bucket: BucketRecord) -> bool:
         rows: list[Any] = self._execute(
@@ -145,6 +185,13 @@ class CatalogCopy:
     def _purge(self, hidden: PartitionId) -> None:
         while self._stage.purge(hidden):
             pass
+
+
+def _decoded(codec: RecordCodec[Any], record: bytes) -> Any:
+    """Return None for a damaged record."""
+    with suppress(*ROW_ERRORS):
+        return None if is_sealed(record) else codec.decode(record)
+    return None
 
 
 def _versioning_rank(column: str) -> tuple[int, bool]:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from objstore.integrity.backup.cluster_catalog import CatalogCopy
-from objstore.integrity.backup.cluster_data import single_copy
+from objstore.integrity.backup.catalog_copy import CatalogCopy
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import Slice
@@ -29,7 +28,7 @@ def merged(path, *images, unfinished=()):
         catalog.begin(PARTITIONS[0])
         catalog.add(PARTITIONS[0], unfinished)
         kept = catalog.keep_buckets([BUCKET])
-        catalog.finish(single_copy)
+        catalog.finish(lambda extent: extent)
     with closing(open_catalog_reader(path)) as connection:
         return kept, connection.execute("SELECT is_open, versioning FROM shards").fetchall()
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from objstore.integrity.backup.cluster_control import ControlExport
+from objstore.integrity.backup.control_export import ControlExport
 
 
 def test_a_backup_keeps_user_data_and_unfinished_bucket_changes_but_not_the_layout():
@@ -26,5 +26,5 @@ def test_a_backup_keeps_user_data_and_unfinished_bucket_changes_but_not_the_layo
         "bucket-configurations/00/a/1",
         "new",
     ]
-    export = ControlExport("cluster", dict.fromkeys(kept + omitted, b""), None)
+    export = ControlExport("cluster", dict.fromkeys(kept + omitted, b""), {})
     assert list(export.user_items(())) == kept

@@ -1,0 +1,74 @@
+"""The two kinds of store for `objstore-node backup`: how each is saved, and where it records the result."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from objstore.cli.backup_output import filesystem_of
+from objstore.cli.cluster.backup_source import RemoteCluster, find_cluster
+from objstore.cli.directories import reach_store
+from objstore.clock import SystemClock
+from objstore.config.settings import LogSettings
+from objstore.drives.last_backup import write_last_backup
+from objstore.integrity.backup.cluster import create_cluster_backup
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.folder import Backup, Request
+from objstore.model.backup_result import BackupResult
+from objstore.observability.logs import configure_logs
+
+__all__ = ["ClusterStore", "StandaloneStore"]
+
+
+class StandaloneStore:
+    """A store that is read through its directories."""
+
+    def __init__(self, volumes: Sequence[Path], *, is_one_copy: bool, is_salvage: bool) -> None:
+        self.filesystems: set[int | str | None] = set()
+        self._volumes = volumes
+        self._is_one_copy = is_one_copy
+        self._is_salvage = is_salvage
+        self._directories: Sequence[Path] = ()
+
+    def save(self, request: Request) -> Backup:
+        """Raises `StartupError`."""
+        with reach_store(self._volumes) as (data, catalog):
+            self._directories = (*data, *catalog)
+            # Now, because a drive may hang after the copy.
+            self.filesystems = set(map(filesystem_of, self._directories)) - {None}
+            return create_backup(
+                self._directories,
+                request,
+                is_one_copy=self._is_one_copy,
+                needs_majority=not self._is_salvage,
+            )
+
+    def record(self, result: BackupResult) -> None:
+        """Raises `OSError`. A salvage that is not complete leaves the drives unchanged."""
+        if self._directories and (result.outcome == "complete" or not self._is_salvage):
+            write_last_backup(self._directories, replace(result, finished=SystemClock().now()))
+
+
+class ClusterStore:
+    """A store that is read through its nodes."""
+
+    def __init__(self, given: Mapping[str, str | None], config: Path | None) -> None:
+        self.filesystems: set[int | str | None] = set()
+        self._given = given
+        self._config = config
+        self._nodes: RemoteCluster | None = None
+
+    def save(self, request: Request) -> Backup:
+        """Raises `StartupError`."""
+        self._nodes = find_cluster(self._given, os.environ, self._config)
+        configure_logs(LogSettings(log_level="error"))  # peers log every connection
+        return create_cluster_backup(self._nodes, request)
+
+    def record(self, result: BackupResult) -> None:
+        """Raises `StartupError`."""
+        if self._nodes is not None:
+            asyncio.run(self._nodes.record_backup(result))
