@@ -52,9 +52,6 @@ _SAME_FILESYSTEM: Final = (
     "Note: this backup is on the store's filesystem, so its shards can be hard links to the store's files. "
     "It protects against deletion, but not against damaged files or a failed drive."
 )
-_SAME_FILESYSTEM_COPY: Final = (
-    "Note: this backup is on the store's filesystem, so it does not protect against a failed drive."
-)
 
 _HELP: Final = """Back up a standalone store or a cluster, including all objects.
 
@@ -262,7 +259,7 @@ def _describe(made: Backup, filesystems: Collection[object], *, is_tried: bool) 
     for note in made.notes:
         click.echo(f"Note: {printable(note)}")
     if manifest.shards and filesystem_of(made.folder) in filesystems:
-        click.echo(_SAME_FILESYSTEM_COPY if manifest.is_one_copy else _SAME_FILESYSTEM)
+        click.echo(_SAME_FILESYSTEM)
 
 
 def _describe_verification(manifest: BackupManifest) -> None:

@@ -66,7 +66,7 @@ def test_a_healthy_a_hung_a_killed_and_a_degraded_store(night, tmp_path):
                 first, to / f"2001-01-{day:02}T02-00-00Z", copy_function=os.link
             )
             write_manifest(earlier, replace(read_manifest(first), sequence=day))
-        assert night(directories) == 0
+        assert night(directories, TRIAL="yes") == 0
         os.kill(server.pid, signal.SIGSTOP)
         try:
             assert night(directories) == 0
@@ -81,7 +81,9 @@ def test_a_healthy_a_hung_a_killed_and_a_degraded_store(night, tmp_path):
         os.close(trash)
     with S3Server(directories, syncs=False):
         directories[1].rename(tmp_path / "failed")
-        assert (night(directories), len(folders(to))) == (1, KEEP + 1)
+        assert (night(directories), len(folders(to))) == (0, KEEP)
+    directories[0].rename(tmp_path / "failed too")
+    assert night(directories) == 2
 
 
 @pytest.mark.extended

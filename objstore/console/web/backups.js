@@ -3,7 +3,7 @@
 import { shellWord } from "./commands.js";
 import { ask } from "./request.js";
 
-const RESTIC = "restic backup --tag objstore --group-by tags --ignore-ctime .";
+const RESTIC = "ln -sfnr . ../latest && cd ../latest && restic backup --tag objstore --ignore-ctime .";
 const SCRATCH_ADDRESS = "127.0.0.1:9010";
 const SCRATCH_CONSOLE_ADDRESS = "127.0.0.1:9011";
 

@@ -43,6 +43,8 @@ class BlockSaver:
     layout: Layout
     earlier: Sequence[Path]
     """The drives of the store's earlier backups with one copy, newest first."""
+    originals: Sequence[Path]
+    """Other folders that can have the same files: a store with one drive needs no change of layout."""
     unfinished: Unfinished
     rotation: Rotation
     on_saved: Callable[[int, int], None]
@@ -82,7 +84,9 @@ class BlockSaver:
         if old.data_id in self._failures or shard_path(self.target, shard_id).exists():
             await asyncio.sleep(0)  # lets heartbeats through
             return
-        reuse, copied_bytes = await asyncio.to_thread(self._reuse, shard_id, length)
+        is_unchanged = (old.data_id, old.scheme) == (new.data_id, new.scheme)
+        originals = self.originals if is_unchanged else ()
+        reuse, copied_bytes = await asyncio.to_thread(self._reuse, shard_id, length, originals)
         if reuse is Reuse.NONE:
             try:
                 data = await read_range(read, old, offset, length)
@@ -101,8 +105,10 @@ class BlockSaver:
         self.copied_bytes += copied_bytes
         self.on_saved(self.saved, self.copied_bytes)
 
-    def _reuse(self, shard_id: ShardId, length: int) -> tuple[Reuse, int]:
-        """Take a block from this backup, an interrupted run or the previous backup. Also return the bytes copied."""
+    def _reuse(
+        self, shard_id: ShardId, length: int, originals: Sequence[Path]
+    ) -> tuple[Reuse, int]:
+        """Take a block from this backup, an interrupted run, the previous backup or `originals`. Also return the bytes copied."""
         path = shard_path(self.target, shard_id)
         path.parent.mkdir(parents=True, exist_ok=True)
         if link_to_sibling(self.target, shard_id):
@@ -111,13 +117,13 @@ class BlockSaver:
         if reuse is Reuse.NONE:
             previous = next(iter(self.earlier), None)
             if not link_unless_due(previous, path, shard_id, length, self.rotation):
-                return self._take(self.earlier[:1], shard_id)
+                return self._take([*self.earlier[:1], *originals], shard_id)
             reuse = Reuse.UNVERIFIED
         remember_origin(self.target, shard_id)
         return reuse, 0
 
     def _take(self, drives: Sequence[Path], shard_id: ShardId) -> tuple[Reuse, int]:
-        """Take a block from the first backup that has it intact."""
+        """Take a block from the first folder that has it intact."""
         path = shard_path(self.target, shard_id)
         for source in (saved_path(drive, shard_id) for drive in drives):
             with suppress(FileNotFoundError, Corrupt):

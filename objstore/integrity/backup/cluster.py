@@ -6,7 +6,7 @@ feature level that the cut depends on. Blocks are read as a gateway reads them.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from enum import Enum
 from functools import partial
@@ -73,6 +73,7 @@ def create_cluster_backup(nodes: ClusterNodes, request: Request) -> Backup:
 
 class _ClusterSource:
     is_cluster = True
+    originals: Sequence[Path] = ()
 
     def __init__(self, nodes: ClusterNodes, show: CatalogProgress) -> None:
         self.address = nodes.address

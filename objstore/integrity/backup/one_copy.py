@@ -64,6 +64,8 @@ class Source(Protocol):
 
     address: str
     is_cluster: bool
+    originals: Sequence[Path]
+    """The folders on this machine that have shard files of the store."""
 
     def connect(self) -> AbstractAsyncContextManager[str]:
         """Stay in touch with the store for the length of the block, and yield its ID."""
@@ -188,6 +190,7 @@ class _Passes:
             unfinished.path / _DRIVE_FOLDER,
             layout,
             earlier,
+            self._source.originals,
             unfinished,
             next_rotation(manifests, request.verify_percent, is_resumed=unfinished.is_resumed),
             lambda saved, copied: request.progress(saved, max(saved, self._total), copied),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -10,8 +10,8 @@ from objstore.integrity.backup.block_layout import BlockRead
 from objstore.integrity.backup.catalog_copy import CatalogCopy
 from objstore.integrity.backup.control_export import ControlExport, export_control
 from objstore.integrity.backup.folder import Backup, Request
+from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.one_copy import Cut, take_one_copy
-from objstore.integrity.backup.progress import CatalogProgress
 from objstore.integrity.backup.replica_files import ReplicaFiles
 from objstore.integrity.backup.shard_files import ShardFiles
 from objstore.integrity.backup.store_drives import StoreDrives, copy_metadata, left_out
@@ -24,7 +24,7 @@ __all__ = ["take_standalone_copy"]
 
 def take_standalone_copy(sources: StoreDrives, request: Request, unfinished: Unfinished) -> Backup:
     """Like `take_one_copy`. A missing drive or a damaged file makes the backup incomplete only if it costs data."""
-    source = _StandaloneSource(sources, request.catalog_progress)
+    source = _StandaloneSource(sources, request)
     backup = take_one_copy(source, request, unfinished)
     absent = tuple(f"{text}." for text in source.absent)
     return backup._replace(replica_warnings=tuple(source.damaged), notes=backup.notes + absent)
@@ -33,14 +33,19 @@ def take_standalone_copy(sources: StoreDrives, request: Request, unfinished: Unf
 class _StandaloneSource:
     is_cluster = False
 
-    def __init__(self, sources: StoreDrives, show: CatalogProgress) -> None:
+    def __init__(self, sources: StoreDrives, request: Request) -> None:
+        others = [
+            (at, one) for at, one in backups_in(request.to, sources.store) if not one.is_one_copy
+        ]
+        saved = [at / drive.folder for at, one in others[-1:] for drive in one.drives]
+        self.originals: Sequence[Path] = [*saved, *sources.drives.values()]
         self.address = next(iter(sources.drives)).path
         self.absent: list[str] = []
         """The directories that the last cut could not use."""
         self.damaged: dict[str, None] = {}
         """The files whose content had to come from other replicas or shards."""
         self._sources = sources
-        self._show = show
+        self._show = request.catalog_progress
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[str]:

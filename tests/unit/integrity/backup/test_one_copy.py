@@ -121,6 +121,13 @@ def test_a_rewrite_for_more_drives_changes_no_file_of_the_backup(tmp_path):
         assert contents_of(server.client()) == expected
 
 
+@pytest.mark.parametrize("scene", [1], indirect=True)
+def test_a_store_with_one_drive_changes_the_form_without_copying_data(scene):
+    scene.put("key")
+    first, second = (scene.back_up_drives(is_one_copy=one).folder for one in (False, True))
+    assert inodes(first) == inodes(second) == {path.stat().st_ino for path in scene.shard_files()}
+
+
 def test_files_that_an_earlier_release_named_are_still_linked(scene, monkeypatch):
     def as_released(layout, extent):
         layout.has_store_ids = True
