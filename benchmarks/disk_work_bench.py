@@ -119,7 +119,7 @@ def scrub(store: DiskStore) -> Work:
 
 def rebuild(store: DiskStore) -> Work:
     """Replace the disk that has the largest catalog file."""
-    sizes = {one: (one / "catalog.sqlite").stat().st_size for one in store.disks}
+    sizes = {one: (one / "catalog.sqlite").stat().st_size for one in store.directories(0)}
     store.insert_new_disk(max(sizes, key=sizes.__getitem__))
     before = store.work()
     store.start_cold()
@@ -128,6 +128,15 @@ def rebuild(store: DiskStore) -> Work:
     return store.work_since(before)
 
 
+def back_up(store: DiskStore, name: str, rows: int) -> None:
+    """Make a first backup and an unchanged one, as the manual's nightly script does."""
+    for night in ("first", "unchanged"):
+        started_s = time.monotonic()
+        work = store.back_up_cold(name, "--verify-percent", "10", *BACKUPS[name])
+        print_row(f"{name}, {night}", work, rows, ("", f"{time.monotonic() - started_s:.0f}", ""))
+
+
+BACKUPS = {"backup": [], "one-copy": ["--one-copy"]}
 JOBS = {"sweep": sweep, "scrub": scrub, "rebuild": rebuild}
 
 
@@ -135,7 +144,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    add, parts = parser.add_argument, [*LOADS, *JOBS]
+    add, parts = parser.add_argument, [*LOADS, *BACKUPS, *JOBS]
     add("--rows", type=int, default=1_000_000)
     add("--disks", type=int, default=4)
     add("--ssds", type=int, default=0, help="the number of catalog drives")
@@ -170,6 +179,8 @@ def main() -> None:
             for part in options.only:
                 if part in LOADS:
                     measure_requests(store, part, options.rows, options.seconds)
+                elif part in BACKUPS:
+                    back_up(store, part, options.rows)
                 else:
                     print_row(part, JOBS[part](store), options.rows)
 

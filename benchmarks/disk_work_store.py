@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
@@ -10,10 +12,11 @@ from pathlib import Path
 from benchmarks.fill import Contents, FillError, fill
 from benchmarks.hard_disk_device import Disk, Work, hard_disk, mounted, plain_filesystem
 from benchmarks.memory_cap import MemoryCap, evict
-from tests.kit.machines.mixed_cluster import MixedCluster, http_get
+from tests.kit.machines.mixed_cluster import MixedCluster, http_get, node_environment
 from tests.kit.waiting import wait_until
 
 BUCKET = "large"
+_ENTRY = "from objstore.cli.entry import main; main()"
 JOB_TIMEOUT_S = 3 * 3600
 
 
@@ -76,11 +79,31 @@ class DiskStore(MixedCluster):
         self.stop(*self.processes)
         self._mounts.close()
 
-    def start_cold(self, *options: str) -> None:
-        """Restart the server with an empty page cache. Its disks do not wait."""
+    def back_up_cold(self, folder: str, *options: str) -> Work:
+        """Back up the stopped store to a hard disk of its own, with an empty page cache and the server's memory."""
+        target = self.folder / "backups"
+        if target not in self.disks:
+            self._devices[target] = ExitStack()
+            self.insert_new_disk(target)
+        self._mount_cold()
+        before = self.work()
+        words = ["backup", *self.directories(0), "--to", target / folder, *options]
+        subprocess.run(
+            [*self._cap.prefix, sys.executable, "-c", _ENTRY, *words],
+            env=node_environment(self._package),
+            stdout=subprocess.DEVNULL,
+            check=True,
+        )
+        return self.work_since(before)
+
+    def _mount_cold(self) -> None:
         self._unmount()
         for directory, disk in self.disks.items():
             self._mounts.enter_context(mounted(disk.device, directory, "ext4"))
+
+    def start_cold(self, *options: str) -> None:
+        """Restart the server with an empty page cache. Its disks do not wait."""
+        self._mount_cold()
         words = ["--workers", "1", "--scrub-interval-s", "0", *options]
         for directory in self.ssds:
             words += ["--catalog-dir", str(directory)]

@@ -23,7 +23,7 @@ from objstore.cli.backup_output import (
     report_replicas,
 )
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import DIRECTORY, VOLUME, WatchedDirectory, peer_options
+from objstore.cli.options import DIRECTORY, VOLUME, WatchedDirectory, expand_ranges, peer_options
 from objstore.cli.output import json_result, show_progress, with_store
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
@@ -180,11 +180,13 @@ def backup(  # noqa: PLR0913 - one for each option
 ) -> int:
     from objstore.cli.backup_stores import ClusterStore, StandaloneStore  # noqa: PLC0415 - see the module docstring
     from objstore.integrity.backup.folder import Request  # noqa: PLC0415 - likewise
+    from objstore.server.process.allocator import share_one_heap  # noqa: PLC0415 - likewise
 
     if (dirs or catalog_dirs) and (config or any(given.values())):
         raise click.UsageError(
             "Pass either the directories of a standalone store or a cluster node. For a cluster, omit the directories."
         )
+    share_one_heap()
     began_s, line = time.monotonic(), ProgressLine("saved", is_logged=logs_progress)
     kept = 0 if trial_restore else keep or 0
     request = Request(to, kept, verify_percent, excluded_buckets, line.show, line.show_catalog)
@@ -194,7 +196,9 @@ def backup(  # noqa: PLR0913 - one for each option
             dirs = _standalone_directories(config)
         if dirs or catalog_dirs:
             store = StandaloneStore(
-                [*dirs, *catalog_dirs], is_one_copy=is_one_copy, is_salvage=without_majority
+                expand_ranges([*dirs, *catalog_dirs]),
+                is_one_copy=is_one_copy,
+                is_salvage=without_majority,
             )
         elif without_majority:
             raise click.UsageError(
@@ -238,7 +242,12 @@ def _summary(made: Backup) -> dict[str, object]:
         "folder": str(made.folder),
         "shards": made.manifest.shards,
         "copied_bytes": made.copied_bytes,
-        "warnings": [*made.warnings, *made.replica_warnings, *made.cleanup_warnings],
+        "warnings": [
+            *made.warnings,
+            *made.replica_warnings,
+            *made.cleanup_warnings,
+            *made.cautions,
+        ],
         "unreadable": made.manifest.unreadable,
         "is_one_copy": made.manifest.is_one_copy,
         "excluded_buckets": made.manifest.excluded_buckets,
@@ -273,6 +282,7 @@ def _describe_verification(manifest: BackupManifest) -> None:
 def _report_faults(made: Backup, lost_step: str) -> int:
     """Print the warnings of a backup, and return the exit code."""
     report_replicas(made.replica_warnings)
+    report("warnings that do not affect the backup", made.cautions)
     report(SUPERSEDED_NOTE, made.manifest.superseded)
     report("warning: failed cleanups", made.cleanup_warnings, _CLEANUP_STEP)
     return max(

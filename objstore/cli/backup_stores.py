@@ -6,20 +6,22 @@ import asyncio
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from objstore.cli.backup_output import filesystem_of
-from objstore.cli.cluster.backup_source import RemoteCluster, find_cluster
 from objstore.cli.directories import reach_store
 from objstore.clock import SystemClock
 from objstore.config.settings import LogSettings
 from objstore.drives.last_backup import write_last_backup
-from objstore.integrity.backup.cluster import create_cluster_backup
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.folder import Backup, Request
 from objstore.model.backup_result import BackupResult
 from objstore.observability.logs import configure_logs
+
+if TYPE_CHECKING:
+    from objstore.cli.cluster.backup_source import RemoteCluster
 
 __all__ = ["ClusterStore", "StandaloneStore"]
 
@@ -64,6 +66,9 @@ class ClusterStore:
 
     def save(self, request: Request) -> Backup:
         """Raises `StartupError`."""
+        from objstore.cli.cluster.backup_source import find_cluster  # noqa: PLC0415 - 12 MB that a standalone store does not need
+        from objstore.integrity.backup.cluster import create_cluster_backup  # noqa: PLC0415 - likewise
+
         self._nodes = find_cluster(self._given, os.environ, self._config)
         configure_logs(LogSettings(log_level="error"))  # peers log every connection
         return create_cluster_backup(self._nodes, request)

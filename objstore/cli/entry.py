@@ -27,6 +27,7 @@ def main() -> None:
     """Run the command line. A signal during the imports ends the process at once."""
     _fill_streams()
     gc.set_threshold(_YOUNG_OBJECTS_MAX)
+    sys.modules["rich"] = None  # type: ignore[assignment]  # structlog loads it if it is installed, and we do not use it
     is_first = os.getpid() == 1
     for number in (signal.SIGTERM, signal.SIGINT):
         if signal.getsignal(number) is not signal.SIG_IGN:

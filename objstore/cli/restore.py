@@ -20,7 +20,7 @@ from objstore.cli.backup_output import (
     report_replicas,
 )
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import DIRECTORY, VOLUME, json_option
+from objstore.cli.options import DIRECTORY, VOLUME, expand_ranges, json_option
 from objstore.cli.output import json_result, show_progress, suggest, with_store
 from objstore.config.volumes import concerns_minio, volume_of
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
@@ -44,11 +44,17 @@ _BESIDE_ORIGINAL: Final = (
 _REPLACES_ORIGINAL: Final = "Stop the original server first. To run both, restore with --as-new."
 _SAME_SETTINGS: Final = "Use the original's command (serve or server), options and variables, because they affect who has access."
 _NEW_ID: Final = "The store has a new ID, so change the setting store_id if you use it."
+_NEWER_STAYS: Final = (
+    "Newer versions and delete markers in the running store stay current. To replace objects in a bucket without versioning, "
+    "add --overwrite."
+)
 _SCRATCH_ADDRESS: Final = "127.0.0.1:9010"
 _RESTORED_STEP: Final = f"start the server and {REPAIR_STEP}"
-_MISSING_STEP: Final = (
-    f"{_RESTORED_STEP} To copy objects from another backup, restore it with --as-new. Backups made by earlier versions can "
-    "lack the data of writes that were in flight."
+_OTHER_BACKUP_STEP: Final = (
+    "To get these objects from another backup, see --bucket in `objstore-node restore --help`."
+)
+_WARNINGS_STEP: Final = (
+    "if the store lacks what you need, empty its directories and restore another backup."
 )
 
 _HELP: Final = """Restore a store, or some of its buckets, from a backup.
@@ -133,10 +139,11 @@ def restore(  # noqa: PLR0913 - one for each option
 
     if prefix and not buckets:
         raise click.UsageError("--prefix needs --bucket.")
+    dirs, catalog_dirs = tuple(expand_ranges(dirs)), tuple(expand_ranges(catalog_dirs))
     configure_logs(LogSettings(log_level="error"))  # The move of a catalog logs its rings.
     line = ProgressLine("restored", is_logged=logs_progress)
     try:
-        with reach_directories(dirs) as dirs, reach_directories(catalog_dirs):  # noqa: PLR1704 - the volumes must not be used
+        with reach_directories(dirs) as dirs, reach_directories(catalog_dirs):
             made = restore_backup(
                 folder,
                 dirs,
@@ -159,12 +166,14 @@ def restore(  # noqa: PLR0913 - one for each option
         result["catalog_directories"] = list(map(str, catalog_dirs))
         result["excluded_buckets"] = made.manifest.excluded_buckets
         result["survives_drives"] = _survived_drives(made, [*dirs, *catalog_dirs])
+        if not result["is_complete"]:
+            click.echo("The restore is incomplete. Its problems are listed at the end.")
         if buckets:
             _describe_import(made, dirs, catalog_dirs, buckets)
         else:
             _describe_store(made, dirs, catalog_dirs, as_new=as_new)
         describe_keys(dirs)
-    return _report_faults(made)
+    return _report_faults(made, is_part=bool(buckets))
 
 
 def _describe_store(
@@ -193,10 +202,14 @@ def _describe_import(
         "2. Put its root keys into SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY. Then run, with the running store's URL and keys:"
     )
     for name in dict.fromkeys(buckets):
-        click.echo(
-            f"   {suggest('import', f'http://{_SCRATCH_ADDRESS}/{name}')} --to URL --no-delete"
+        # The journal of an earlier recovery would skip the versions that were deleted again.
+        source, journal = (
+            f"http://{_SCRATCH_ADDRESS}/{name}",
+            dirs[0].absolute() / f"import-{name}.db",
         )
+        click.echo(f"   {suggest('import', source, journal=journal)} --no-delete --to URL")
     click.echo("3. Stop the temporary store, and delete its directory.")
+    click.echo(_NEWER_STAYS)
 
 
 def _start_command(dirs: Sequence[Path], catalog_dirs: Sequence[Path]) -> str:
@@ -227,18 +240,29 @@ def _survival_text(made: Restored, dirs: Sequence[Path]) -> str:
             "After the start, `objstore-node status` says what it lacks."
         )
     text = f"The store survives the loss of any {survival.drives} of its {len(dirs)} directories."
+    if survival.data > survival.drives:
+        text += f" Its object data has shards or copies for the loss of {survival.data}."
     if sharing > survival.drives:
-        text += f" But {sharing} of them are on one filesystem, and it does not survive the loss of that."
+        some = "all" if sharing == len(dirs) else sharing
+        text += (
+            f" But {some} of them are on one filesystem, and it does not survive the loss of that."
+        )
     return text
 
 
-def _report_faults(made: Restored) -> int:
+def _report_faults(made: Restored, *, is_part: bool) -> int:
     """Print the warnings of a restore, and return the exit code."""
-    report_replicas(made.replica_warnings)
+    missing_step = _OTHER_BACKUP_STEP if is_part else f"{_RESTORED_STEP} {_OTHER_BACKUP_STEP}"
+    if made.is_new_layout:  # The store has none of the damaged files, so it needs no repair.
+        report("warning: damaged files in the backup that were not needed", made.replica_warnings)
+    else:
+        report_replicas(made.replica_warnings)
     report(SUPERSEDED_NOTE, made.superseded)
     return max(
-        report("warnings", made.warnings),
-        report("damaged files in the backup", made.damaged, _RESTORED_STEP),
-        report("objects that were not in the backup", made.manifest.unreadable, _MISSING_STEP),
-        report("objects whose data is missing from the backup", made.unreadable, _MISSING_STEP),
+        report("warnings", made.warnings, _WARNINGS_STEP if made.is_new_layout else ""),
+        report(
+            "damaged files in the backup", made.damaged, "" if made.unreadable else _RESTORED_STEP
+        ),
+        report("objects that were not in the backup", made.manifest.unreadable, missing_step),
+        report("objects whose data is missing from the backup", made.unreadable, missing_step),
     )

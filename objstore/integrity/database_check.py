@@ -50,6 +50,8 @@ class DatabaseCheck:
     """There is damage without an intact replica that `losses` does not account for."""
     applied: dict[DriveId, dict[PartitionId, int]] = field(default_factory=dict)
     """The replicas to read, for `catalog_walks`: a damaged one only if its partition has no intact one."""
+    shards_count: int = 0
+    """About how many shards the intact rows refer to."""
     unfinished: set[DriveId] = field(default_factory=set)
     """The catalogs whose structure or usage counters were not verified, because a server wrote too much meanwhile."""
 
@@ -63,6 +65,7 @@ class DatabaseCheck:
 class _Replica:
     applied: int = 0
     logged: int = 0
+    shards_count: int = 0
     owners: dict[Owner | None, str] = field(default_factory=dict)
     """The first cause for each damaged object; None stands for damage that belongs to no known object."""
     superseded: set[Owner] = field(default_factory=set)
@@ -75,16 +78,20 @@ def check_databases(
     layout: StoreLayout,
     directories: Mapping[DriveId, Path],
     on_versions: Callable[[int], None] = lambda _: None,
+    *,
+    checks_pages: bool = True,
 ) -> DatabaseCheck:
     """Verify the catalog and the control store in each directory that has them. Blocks, and changes nothing.
 
-    The numbers that `on_versions` gets add up to `versions_count`.
+    The numbers that `on_versions` gets add up to `versions_count`. `checks_pages` includes SQLite's check of the catalog.
     """
     result = DatabaseCheck()
     partitions: dict[PartitionId, dict[DriveId, _Replica]] = {}
     for drive, path in _files(directories, CATALOG_FILE_NAME).items():
         try:
-            replicas, cause, is_finished = _read_catalog(path, layout, on_versions)
+            replicas, cause, is_finished = _read_catalog(
+                path, layout, on_versions, checks_pages=checks_pages
+            )
         except OBSTACLES as error:
             raise StartupError(f"{path} cannot be checked: {error}") from error
         except READ_ERRORS as error:
@@ -138,6 +145,9 @@ def _choose_replicas(
         for cause in list(replica.owners.values())[:1]:
             result.damaged.setdefault((drive, CATALOG_FILE_NAME), printable(cause))
     committed = max(replica.applied for replica in replicas.values())
+    result.shards_count += max(
+        one.shards_count for one in replicas.values() if one.applied == committed
+    )
     intact = {
         drive: replica
         for drive, replica in replicas.items()
@@ -154,13 +164,10 @@ def _choose_replicas(
 
 
 def _read_catalog(
-    path: Path, layout: StoreLayout, on_versions: Callable[[int], None]
+    path: Path, layout: StoreLayout, on_versions: Callable[[int], None], *, checks_pages: bool
 ) -> tuple[dict[PartitionId, _Replica], str, bool]:
     """Return the replicas in a catalog file, the fault of its structure, and whether every step ran to its end."""
-    structure, is_finished = "", False
-    walker = open_catalog_reader(path, vfs=prefetching_vfs(path))
-    with closing(walker), suppress(LongReadStopped), long_read(walker):
-        structure, is_finished = _integrity_fault(walker), True
+    structure, is_finished = _check_pages(path) if checks_pages else ("", True)
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         replicas = {PartitionId(int(number)): _Replica(int(index)) for number, index in cursors}
@@ -174,6 +181,8 @@ def _read_catalog(
                 for finding in scan_partition(connection, partition, on_versions=on_versions):
                     if isinstance(finding, DamagedRow):
                         replica.add(finding)
+                    else:
+                        replica.shards_count += finding.blocks_count * finding.scheme.width
             except LongReadStopped:
                 is_finished = False
             for damage in _log_faults(connection, partition, replica.applied) if has_log else ():
@@ -184,6 +193,14 @@ def _read_catalog(
                 if owner and layout.damage.is_superseded(connection, owner)
             }
     return replicas, structure, is_finished
+
+
+def _check_pages(path: Path) -> tuple[str, bool]:
+    """Return the fault of a catalog's structure, and whether the check ran to its end."""
+    walker = open_catalog_reader(path, vfs=prefetching_vfs(path))
+    with closing(walker), suppress(LongReadStopped), long_read(walker):
+        return _integrity_fault(walker), True
+    return "", False
 
 
 def _log_faults(

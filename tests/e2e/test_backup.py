@@ -155,20 +155,17 @@ def test_refusals_change_nothing_and_say_what_to_do(tmp_path):
         ("restore", to, "--to", tmp_path / "b"): f"the newest is {folder}",
         ("restore", folder, "--to", store): "already contains a store's data",
         ("restore", folder, "--to", to): "is not an objstore data directory",
-        (
-            "restore",
-            folder,
-            "--to",
-            tmp_path / "b",
-            "--to",
-            tmp_path / "c",
-        ): "a store with 1 directory",
+        ("restore", folder, "--to", tmp_path / "b", "--to", tmp_path / "b"): "listed twice",
+        ("restore", folder, "--to", folder / "b"): "is inside",
+        ("restore", folder, "--to", tmp_path / "b", "--to", tmp_path / "b" / "c"): "is inside",
+        ("backup", store, "--to", tmp_path / "unmounted" / "to"): "mount the backup's disk",
+        ("restore", folder, "--to", tmp_path / "b", "--bucket", "data"): "has no bucket data",
     }.items():
         code, _, complaint = command(*program)
         assert (code, cause in complaint) == (2, True), complaint
     with pytest.raises(StartupError, match="cannot be used"):
         decide(*discover_directories([folder / "1"]))
-    assert sorted(tmp_path.rglob("*")) == before
+    assert set(tmp_path.rglob("*")).difference(before) == {store / "objstore-failed-backup.json"}
 
 
 def test_a_copy_by_hand_is_mended_and_says_what_it_lacks(tmp_path):

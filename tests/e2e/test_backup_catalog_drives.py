@@ -84,12 +84,12 @@ def test_a_backup_without_the_current_catalog_fails(folder):
             backup = back_up(store, *sources)
             assert (backup / "2" / "catalog").is_dir()
 
-        done = restore(store, backup, drives=2, ssds=0)
-        assert "a store with 1 data directory, but --to lists 2" in done.stderr
         shutil.rmtree(backup / "2" / "catalog")
-        done = restore(store, backup, drives=1, ssds=1)
-        assert done.returncode == 2
-        assert "the only current catalog" in done.stderr
+        for drives in (1, 2):
+            for directory in store.folder.glob("new-*"):
+                shutil.rmtree(directory)
+            done = restore(store, backup, drives=drives, ssds=1)
+            assert (done.returncode, "the only current catalog" in done.stderr) == (2, True)
 
 
 def test_a_backup_that_lacks_a_minority_of_the_replicas_is_restored_whole(folder):

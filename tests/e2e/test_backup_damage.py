@@ -277,8 +277,7 @@ def test_a_store_with_a_dead_disk_is_saved_and_restored(tmp_path):
         assert (code, f"{directories[1]} belongs to the store and {why}" in errors) == (1, True)
         assert (len(folders(to)), folders(to)[0]) == (2, complete)
     degraded = folders(to)[1]
-    code, errors = run(restore, degraded, *into(tmp_path / name for name in "xy"))
-    assert (code, "at least 3 and at most 4" in errors) == (2, True), errors
+    assert run(restore, degraded, *into(tmp_path / name for name in "mn")) == (0, "")
     for names in ("efg", "wxyz"):
         places = [tmp_path / name for name in names]
         code, errors = run(restore, degraded, *into(places))

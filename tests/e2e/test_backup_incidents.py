@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import stat
 
@@ -37,11 +38,11 @@ def server(tmp_path):
 
 def before_first_call(monkeypatch, module, name, action):
     """Run `action` once, when the backup first reaches a function."""
-    original = getattr(module, name)
+    original, calls = getattr(module, name), itertools.count()
 
     def interrupted(*arguments, **options):
-        monkeypatch.setattr(module, name, original)
-        action()
+        if next(calls) == 0:
+            action()
         return original(*arguments, **options)
 
     monkeypatch.setattr(module, name, interrupted)

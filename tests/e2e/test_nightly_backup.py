@@ -39,13 +39,14 @@ def night(tmp_path):
     script.chmod(0o755)
     scratch.mkdir()
 
-    def run(store, **variables):
+    def run(store, warning="", **variables):
         before = {path: fingerprint(path) for path in folders(to)}
         variables["PATH"] = f"{command_proxy().parent}:{os.defpath}"
         words = [script, to, scratch, *store]
         done = subprocess.run(words, env=variables, capture_output=True, text=True, check=False)
         assert (list(scratch.iterdir()), done.stdout) == ([], "")
-        assert bool(done.stderr) == bool(done.returncode), done.stderr
+        assert bool(done.stderr) == bool(done.returncode or warning), done.stderr
+        assert warning in done.stderr
         if done.returncode:
             assert {path: fingerprint(path) for path in before} == before
         else:
@@ -81,7 +82,7 @@ def test_a_healthy_a_hung_a_killed_and_a_degraded_store(night, tmp_path):
         os.close(trash)
     with S3Server(directories, syncs=False):
         directories[1].rename(tmp_path / "failed")
-        assert (night(directories), len(folders(to))) == (0, KEEP)
+        assert (night(directories, "cannot be read"), len(folders(to))) == (0, KEEP)
     directories[0].rename(tmp_path / "failed too")
     assert night(directories) == 2
 

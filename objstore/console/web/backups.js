@@ -57,9 +57,11 @@ export function restoreStoreCommand(store, backup) {
  */
 export function restoreBucketCommands({ backup, bucket, prefix, scratch, liveUrl }) {
   const part = ["--bucket", bucket, ...(prefix ? ["--prefix", prefix] : [])];
+  // The journal of an earlier recovery would skip the versions that were deleted again.
+  const journal = `${scratch}/import-${bucket}.db`;
   return {
     extract: command("restore", operand(backup), ...part, "--to", scratch),
     serve: command("serve", operand(scratch), "--address", SCRATCH_ADDRESS, "--console-address", SCRATCH_CONSOLE_ADDRESS),
-    import: command("import", `http://${SCRATCH_ADDRESS}/${bucket}`, "--to", liveUrl, "--no-delete"),
+    import: command("import", `http://${SCRATCH_ADDRESS}/${bucket}`, "--to", liveUrl, "--no-delete", "--journal", journal),
   };
 }

@@ -163,12 +163,9 @@ def _save_shards(
     walks = catalog_walks(
         {drive.drive_id: target for drive, target in targets.items()}, databases.applied
     )
-    total = sum(
-        extent.blocks_count * extent.scheme.width for walk in walks for extent in walk.extents()
-    )
 
     def show() -> None:
-        progress(saver.saved, total, saver.copied_bytes)
+        progress(saver.saved, max(saver.saved, databases.shards_count), saver.copied_bytes)
 
     with closing(DriveThreads(saver.targets, saver.try_save, show)) as threads:
         losses = find_losses(walks, layout, partial(saver.visit, action=threads.add))

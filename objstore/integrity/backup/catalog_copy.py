@@ -36,6 +36,7 @@ ROW_ERRORS: Final = (
 )
 """What damaged rows can cause, or intact ones whose bucket was among damaged rows."""
 _COPY: Final = (ReplicaId("backup"), 0)
+_CACHE_KIB: Final = 512
 _OMITTED: Final = frozenset({"gc", "repair", "results"})
 """The queues refer to the source's drives, and the results to its requests in flight."""
 _CODECS: Final[dict[str, RecordCodec[Any]]] = {
@@ -75,6 +76,9 @@ class CatalogCopy:
         self._execute = self._connection.execute
         self._connection.pragma("journal_mode", "OFF")
         self._connection.pragma("synchronous", "OFF")
+        # Rows arrive in the order of their keys, so the cache only has to collect the writes.
+        self._connection.pragma("cache_size", -_CACHE_KIB)
+        self._connection.pragma("cache_spill", -_CACHE_KIB)
         permit = PackingPermit(is_granted=True)  # A restored store is standalone.
         self._stage = ImageStage(self._connection, InlineIds(self._connection), permit)
         self._execute("BEGIN")
@@ -82,6 +86,12 @@ class CatalogCopy:
     def close(self) -> None:
         """Close the file. It is valid only after `finish`."""
         self._connection.close()
+
+    def discard(self) -> None:
+        """Close and delete the file."""
+        path = Path(self._connection.filename)
+        self.close()
+        path.unlink()
 
     def replace(self, partition: PartitionId, slices: Iterable[Slice]) -> None:
         """Replace the rows of a partition. After an error, it has the rows that it had before."""
@@ -110,6 +120,15 @@ class CatalogCopy:
             "SELECT DISTINCT partition FROM shards WHERE partition>=0 ORDER BY 1"
         ).fetchall()
         return [row[0] for row in rows]
+
+    def versions_count(self) -> int:
+        """Return the number of object versions and delete markers, after `keep_buckets`."""
+        return int(
+            self._execute(
+                "SELECT sum(versions + delete_markers) FROM shards WHERE partition>=0"
+            ).get
+            or 0
+        )
 
     def extents(self, partitions: Iterable[PartitionId] | None = None) -> Iterator[Extent]:
         """Yield the extents of all versions and parts, as the source stores them; some may come twice."""

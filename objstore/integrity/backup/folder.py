@@ -30,7 +30,13 @@ from objstore.integrity.backup.packs import PACKS_NAME
 from objstore.integrity.backup.progress import CatalogProgress, Progress, ignore
 from objstore.integrity.backup.retention import surplus_backups
 from objstore.integrity.backup.shards import is_full
-from objstore.integrity.backup.unfinished import MARKER_NAME, Unfinished, keep_shards, series_of
+from objstore.integrity.backup.unfinished import (
+    MARKER_NAME,
+    Unfinished,
+    keep_shards,
+    remove_marker,
+    series_of,
+)
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.startup import StartupError
@@ -83,7 +89,9 @@ class Backup(NamedTuple):
     absence_step: str = ""
     """The next step if drives of the store were left out."""
     notes: tuple[str, ...] = ()
-    """Facts for the operator that are no fault of the backup."""
+    """Facts for the operator that need no action."""
+    cautions: tuple[str, ...] = ()
+    """Faults of the store or of the command line that do not affect the backup."""
     buckets_count: int = 0
 
 
@@ -93,6 +101,11 @@ def write_backup(to: Path, keep: int, fill: Callable[[Unfinished], Backup]) -> B
     `fill` gets an empty temporary folder, and writes everything except the manifest. If it fails, its shards stay for the next
     run, unless the disk is full.
     """
+    if not to.absolute().parent.exists():
+        raise StartupError(
+            f"the backup cannot be created: {to.absolute().parent} does not exist",
+            next_step="mount the backup's disk, or create that directory",
+        )
     to.mkdir(exist_ok=True)
     with _locked(to):
         _remove_leftovers(to)
@@ -108,15 +121,18 @@ def write_backup(to: Path, keep: int, fill: Callable[[Unfinished], Backup]) -> B
             manifest = replace(backup.manifest, sequence=max([made, *earlier]))
             machine.sync_everything(part)
             write_manifest(part, manifest)
-            unfinished.remove_marker()
             part.rename(folder)
         except BaseException as error:
             if is_full(error) or not keep_shards(part):
                 shutil.rmtree(part, ignore_errors=True)
             raise
-        sync_directory(folder)
+        remove_marker(folder)
         sync_directory(to)
-    return clean_up(backup._replace(folder=folder, manifest=manifest), keep)
+    notes = (
+        *backup.notes,
+        *(["This run has continued an interrupted backup."] if unfinished.is_resumed else []),
+    )
+    return clean_up(backup._replace(folder=folder, manifest=manifest, notes=notes), keep)
 
 
 def clean_up(new: Backup, keep: int) -> Backup:
@@ -170,7 +186,9 @@ def _locked(to: Path) -> Iterator[None]:
     """Lock the folder against concurrent backups, if its filesystem can lock a directory."""
     with lock_folder(to) as is_free:
         if not is_free:
-            raise StartupError(f"another backup to {to} is in progress")
+            raise StartupError(
+                f"another backup to {to} is in progress", next_step="wait until it ends, or stop it"
+            )
         yield
 
 

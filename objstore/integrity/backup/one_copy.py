@@ -15,6 +15,7 @@ from contextlib import AbstractAsyncContextManager, closing
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
+from objstore import machine
 from objstore.integrity.backup.block_layout import BlockRead, OneCopyLayout
 from objstore.integrity.backup.blocks import BlockSaver
 from objstore.integrity.backup.catalog_chunks import pack_rows
@@ -93,6 +94,7 @@ def take_one_copy(source: Source, request: Request, unfinished: Unfinished) -> B
     write_control(target, control.user_items(buckets) | one_drive_items(drive))
     write_files(target, control.files)
     losses, damage = _verify(target, drive, request.catalog_progress)
+    machine.return_freed_memory()
     warnings = (*passes.warnings, *damage)
     names = {bucket.name for bucket in control.buckets()}
     manifest = BackupManifest(
@@ -113,14 +115,23 @@ def take_one_copy(source: Source, request: Request, unfinished: Unfinished) -> B
         unverified_shards=saver.unverified,
         rotation_end=saver.rotation.end,
     )
+    # A pack is linked as a whole, so one with the rows of an excluded bucket would bring those along.
+    may_link = set(manifest.excluded_buckets) <= set(passes.excluded_before)
     catalog_bytes = (target / CATALOG_FILE_NAME).stat().st_size
     on_bytes = counter(request.catalog_progress, "packing the catalog", catalog_bytes)
-    copied_bytes = saver.copied_bytes + pack_rows(target, saver.earlier, on_bytes)
+    copied_bytes = saver.copied_bytes + pack_rows(
+        target, saver.earlier[:1] if may_link else (), on_bytes
+    )
     copied_bytes += sum(path.stat().st_size for path in target.glob("*.sqlite"))
     unknown = sorted(set(request.excluded_buckets) - names)
-    notes = tuple(f"The store has no bucket {name} to leave out." for name in unknown)
+    cautions = tuple(f"the store has no bucket {name} to leave out" for name in unknown)
     return Backup(
-        unfinished.path, manifest, copied_bytes, warnings, notes=notes, buckets_count=len(buckets)
+        unfinished.path,
+        manifest,
+        copied_bytes,
+        warnings,
+        cautions=cautions,
+        buckets_count=len(buckets),
     )
 
 
@@ -132,7 +143,8 @@ def _verify(target: Path, drive: DriveId, show: CatalogProgress) -> tuple[Losses
             "the backup's copy of the control store cannot be read", next_step="try again"
         )
     on_versions = counter(show, "verifying the catalog", versions_count([target]))
-    databases = check_databases(layout, {drive: target}, on_versions)
+    # The backup keeps only the rows of this file, not its pages.
+    databases = check_databases(layout, {drive: target}, on_versions, checks_pages=False)
     missing = missing_objects(layout, {drive: target}, {drive: target}, databases.applied)
     damage = [f"{name} is damaged ({cause})" for (_, name), cause in databases.damaged.items()]
     if databases.has_unknown_loss:
@@ -147,6 +159,8 @@ class _Passes:
         self, source: Source, request: Request, unfinished: Unfinished, catalog: CatalogCopy
     ) -> None:
         self.warnings: list[str] = []
+        self.excluded_before: Sequence[str] = ()
+        """The buckets that the previous backup has left out."""
         self.is_one_moment = True
         self.is_repeated = False
         """Partitions were read again, so some saved blocks may no longer be referenced."""
@@ -184,6 +198,7 @@ class _Passes:
         backups = unfinished.begin(Series(store, is_one_copy=True))
         manifests = [manifest for _, manifest in backups]
         earlier = [path / _DRIVE_FOLDER for path, _ in reversed(backups)]
+        self.excluded_before = manifests[-1].excluded_buckets if manifests else ()
         has_store_ids = bool(manifests) and manifests[-1].has_store_ids
         layout = OneCopyLayout(store, earlier[0] if has_store_ids else None)
         saver = BlockSaver(
@@ -209,6 +224,7 @@ class _Passes:
                 kept = {bucket.bucket_id for bucket in buckets if bucket.name not in excluded}
                 self._catalog.selection = Selection(kept)
             warnings = await asyncio.to_thread(cut.load, self._catalog, partitions)
+        machine.return_freed_memory()
         self.warnings = [*cut.control.warnings, *warnings]
         self.is_one_moment = cut.is_one_moment
         return cut.control, self._catalog.partitions() if cut.has_all else wanted

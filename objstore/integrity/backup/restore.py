@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from itertools import permutations
 from pathlib import Path
 from typing import Final
 
@@ -29,8 +30,10 @@ from objstore.integrity.backup.progress import CatalogProgress, Progress, ignore
 from objstore.integrity.backup.restore_drives import restore_drives
 from objstore.integrity.backup.restore_layout import restore_layout
 from objstore.integrity.backup.restore_steps import (
+    UNFINISHED_RESTORE,
     Restored,
     RestoreRequest,
+    mark_unfinished,
 )
 from objstore.integrity.backup.shards import is_full
 from objstore.integrity.backup.targets import assign_targets
@@ -72,9 +75,11 @@ def restore_backup(  # noqa: PLR0913 - its options
     manifest, notes = _intact_manifest(folder)
     _require_catalog(folder, manifest)
     _require_buckets(folder, manifest, buckets)
-    _require_empty([*directories, *catalog_dirs])
+    targets = [*directories, *catalog_dirs]
+    _require_separate(folder, targets)
+    _require_empty(targets)
     try:
-        for directory in (*directories, *catalog_dirs):
+        for directory in targets:
             directory.mkdir(mode=0o750, exist_ok=True)
             check_locks(directory, directory)
         restored = _restore(request, manifest, as_new=as_new)
@@ -101,6 +106,8 @@ def restore_backup(  # noqa: PLR0913 - its options
 def _restore(request: RestoreRequest, manifest: BackupManifest, *, as_new: bool) -> Restored:
     targets = assign_targets(request.folder, manifest, request.data_dirs, request.catalog_dirs)
     store = os.urandom(16).hex()
+    directories = [*request.data_dirs, *request.catalog_dirs]
+    mark_unfinished(directories, is_unfinished=True)
     if targets is None or request.buckets:
         # The drives and nodes that are left of the original must never take this store for their own.
         new = NewStore(request.data_dirs, request.catalog_dirs)
@@ -115,6 +122,7 @@ def _restore(request: RestoreRequest, manifest: BackupManifest, *, as_new: bool)
     pause_restored_store(places.values())
     for directory in places.values():
         machine.sync_everything(directory)
+    mark_unfinished(set(directories).difference(places.values()), is_unfinished=False)
     _found(places, 0 if restored.is_new_layout else restored.manifest.run)
     return restored
 
@@ -159,10 +167,26 @@ def _require_buckets(folder: Path, manifest: BackupManifest, buckets: Collection
         )
 
 
+def _require_separate(folder: Path, directories: Sequence[Path]) -> None:
+    """`--keep` would delete a store that is inside a backup."""
+    for one, other in permutations([folder, *directories], 2):
+        inner, outer = (Path(os.path.realpath(path)) for path in (one, other))
+        if inner == outer and folder not in (one, other):
+            raise StartupError("a directory is listed twice", next_step="list each directory once")
+        if outer in inner.parents and one is not folder:
+            raise StartupError(
+                f"{one} is inside {other}",
+                next_step="choose directories that are outside the backup and outside each other",
+            )
+
+
 def _require_empty(directories: Sequence[Path]) -> None:
-    if len(set(map(os.path.realpath, directories))) != len(directories):
-        raise StartupError("a directory is listed twice", next_step="list each directory once")
     for directory in directories:
+        if os.access(directory / UNFINISHED_RESTORE, os.F_OK):
+            raise StartupError(
+                f"{directory} holds a restore that was interrupted or has failed, or one that is still running",
+                next_step="delete the contents of all directories of that restore, and restore again",
+            )
         try:
             identity = read_identity(directory)
         except DriveUnavailable as error:
@@ -183,6 +207,7 @@ def _found(places: Mapping[DriveIdentity, Path], run: int) -> None:
     data = tuple(path for path, is_catalog in paths.items() if not is_catalog)
     catalog = tuple(path for path, is_catalog in paths.items() if is_catalog)
     for identity, directory in places.items():
+        mark_unfinished([directory], is_unfinished=False)
         replace_identity(directory, identity)
         mark = StoreMark(
             identity.drive_id, run, is_closed=True, directories=data, catalog_directories=catalog

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
 
+from objstore.config.text import printable
 from objstore.integrity.backup.catalog_chunks import packed_bytes, unpack_rows
 from objstore.integrity.backup.catalog_copy import CatalogCopy
 from objstore.integrity.backup.control_export import KEY_LOST, ControlExport, export_control
@@ -31,6 +32,7 @@ from objstore.integrity.backup.restore_steps import (
     copy_files,
     damaged_files,
     key_warnings,
+    mark_unfinished,
     require_sole_catalog,
     restored_layout,
     unpack_catalogs,
@@ -39,10 +41,11 @@ from objstore.integrity.backup.selection import Selection
 from objstore.integrity.backup.shard_files import ShardFiles
 from objstore.integrity.backup.survival import SpareShards, Survival, catalog_survival
 from objstore.integrity.copy_check import missing_objects
-from objstore.integrity.database_check import DatabaseCheck, versions_count
+from objstore.integrity.database_check import DatabaseCheck
 from objstore.integrity.store_reader import StoreLayout
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import BucketId
+from objstore.model.startup import StartupError
 from objstore.storage.layout import (
     TMP_NAME,
 )
@@ -55,6 +58,13 @@ def restore_layout(request: RestoreRequest, manifest: BackupManifest, store: New
     result = Restored(manifest, 0, [], [], [], [], is_new_layout=True)
     with closing(CatalogCopy(store.home / CATALOG_FILE_NAME)) as catalog:
         control, buckets = _load_metadata(request, result, catalog)
+        if not (count := catalog.versions_count()) and request.prefix and not result.warnings:
+            catalog.discard()
+            mark_unfinished([*request.data_dirs, *request.catalog_dirs], is_unfinished=False)
+            raise StartupError(
+                f"no key in these buckets of the backup begins with {printable(request.prefix)}",
+                next_step="check the prefix, which does not include the bucket's name, or choose another backup",
+            )
         rings = store.create_control(control.user_items(buckets), control.files)
         saved = {drive.slot: request.folder / drive.folder for drive in manifest.drives}
         files = ShardFiles(saved, control.data_rings())
@@ -65,7 +75,7 @@ def restore_layout(request: RestoreRequest, manifest: BackupManifest, store: New
     layout = restored_layout([store.home])
     result.warnings.extend(key_warnings(layout, [store.home]))
     databases = checked_databases(layout, store.data, request.catalog_progress)
-    spare, count = SpareShards(layout), versions_count([store.home])
+    spare = SpareShards(layout)
     lost = databases.losses + missing_objects(
         layout, store.data, store.data, databases.applied, spare.add
     )

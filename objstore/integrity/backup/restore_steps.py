@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -34,6 +34,7 @@ from objstore.storage.layout import (
 
 __all__ = [
     "MINORITY",
+    "UNFINISHED_RESTORE",
     "UNKNOWN_LOSS",
     "RestoreRequest",
     "Restored",
@@ -41,11 +42,14 @@ __all__ = [
     "copy_files",
     "damaged_files",
     "key_warnings",
+    "mark_unfinished",
     "require_sole_catalog",
     "restored_layout",
     "unpack_catalogs",
 ]
 
+UNFINISHED_RESTORE: Final = "UNFINISHED-RESTORE"
+"""An empty file in each directory of a restore that has not ended. Errors about foreign files name it first."""
 MINORITY: Final = (
     "most replicas of the catalog or the control store are missing or damaged: the store was restored from the "
     "others, which may lack writes"
@@ -85,6 +89,14 @@ class Restored(NamedTuple):
     """Counted only for a new layout."""
     is_new_layout: bool = False
     """Whether the store has other drives than the backup, and therefore a new ID."""
+
+
+def mark_unfinished(directories: Iterable[Path], *, is_unfinished: bool) -> None:
+    for directory in directories:
+        if is_unfinished:
+            (directory / UNFINISHED_RESTORE).touch()
+        else:
+            (directory / UNFINISHED_RESTORE).unlink()
 
 
 def unpack_catalogs(

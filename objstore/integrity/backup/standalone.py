@@ -26,8 +26,9 @@ def take_standalone_copy(sources: StoreDrives, request: Request, unfinished: Unf
     """Like `take_one_copy`. A missing drive or a damaged file makes the backup incomplete only if it costs data."""
     source = _StandaloneSource(sources, request)
     backup = take_one_copy(source, request, unfinished)
-    absent = tuple(f"{text}." for text in source.absent)
-    return backup._replace(replica_warnings=tuple(source.damaged), notes=backup.notes + absent)
+    return backup._replace(
+        replica_warnings=tuple(source.damaged), cautions=(*backup.cautions, *source.absent)
+    )
 
 
 class _StandaloneSource:

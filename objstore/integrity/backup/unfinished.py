@@ -32,7 +32,15 @@ from objstore.storage.format import PREFIX_BYTES, ShardId
 from objstore.storage.layout import SHARDS_NAME
 from objstore.storage.open_shards import verify_file
 
-__all__ = ["MARKER_NAME", "Reuse", "Series", "Unfinished", "keep_shards", "series_of"]
+__all__ = [
+    "MARKER_NAME",
+    "Reuse",
+    "Series",
+    "Unfinished",
+    "keep_shards",
+    "remove_marker",
+    "series_of",
+]
 
 MARKER_NAME: Final = "objstore-backup.resume.json"
 _NEXT_MARKER_NAME: Final = f".{MARKER_NAME}.tmp"
@@ -131,9 +139,10 @@ class Unfinished:
         with writing(self.path / name):
             (self.path / name).write_bytes(msgspec.json.encode(series))
 
-    def remove_marker(self) -> None:
-        for name in (MARKER_NAME, _NEXT_MARKER_NAME):
-            (self.path / name).unlink(missing_ok=True)
+
+def remove_marker(path: Path) -> None:
+    for name in (MARKER_NAME, _NEXT_MARKER_NAME):
+        (path / name).unlink(missing_ok=True)
 
 
 def series_of(path: Path) -> Series | None:

@@ -18,7 +18,7 @@ from objstore import machine
 from objstore.model.limits import MIB
 from objstore.server.process.resource_limits import address_space_limit
 
-__all__ = ["keep_freed_memory", "settle_objects"]
+__all__ = ["keep_freed_memory", "settle_objects", "share_one_heap"]
 
 _KEPT_BYTES: Final = 32 * MIB
 _OWN_MAPPING_BYTES_MIN: Final = 8 * MIB
@@ -40,6 +40,11 @@ def keep_freed_memory() -> bool:
         (_TOP_PAD, _GROWTH_BYTES),
     )
     return all(machine.tune_allocator(name, value) for name, value in wanted)
+
+
+def share_one_heap() -> None:
+    """Let all threads share one heap, for a command that has no other need for tuning. Call this at its start."""
+    machine.tune_allocator(_ARENA_MAX, 1)
 
 
 def settle_objects() -> None:

@@ -75,7 +75,7 @@ def test_it_is_complete_without_a_drive_and_with_a_damaged_replica(scene, tmp_pa
         holders[1] if len(holders) > 2 else next(one for one in copies if one not in holders)
     )
     made = create_backup(copies, Request(scene.to), is_one_copy=True)
-    assert (made.manifest.is_complete, "was left out" in made.notes[-1]) == (True, True)
+    assert (made.manifest.is_complete, "was left out" in made.cautions[-1]) == (True, True)
     assert contents_of(scene.serve(made)) == expected
 
 
@@ -149,17 +149,19 @@ def test_files_that_an_earlier_release_named_are_still_linked(scene, monkeypatch
 def test_a_bucket_is_left_out_and_its_last_backup_stays(scene, tmp_path, is_cluster):
     scene.client.create_bucket(Bucket="cache")
     scene.client.put_object(Bucket="cache", Key="large", Body=LARGE)
-    scene.put("small", b"small")
-    whole = scene.back_up_drives(is_one_copy=False).folder
+    scene.client.put_object(Bucket="cache", Key="small", Body=b"a secret")
+    scene.put("small", os.urandom(3_000))
+    whole = scene.back_up_drives().folder
     given = [f"--{name.replace('_', '-')}={text}" for name, text in scene.front.given.items()]
     words = [*(given if is_cluster else scene.directories), f"--to={scene.to}", "--keep=1"]
     for _ in range(2):
         result = run(backup, *words, "--exclude-bucket=cache", "--exclude-bucket=typo")
     assert result.return_value == 0, result.output
     for text in ("not in the backup: cache.", "no bucket typo", f"has not removed {whole}"):
-        assert text in result.stdout
+        assert text in result.output
     (first, _), (folder, manifest) = backups_in(scene.to)
     assert (first, manifest.shards, manifest.excluded_buckets) == (whole, 0, ("cache",))
+    assert not any(b"a secret" in path.read_bytes() for path in folder.glob("1/catalog/*"))
     with pytest.raises(StartupError, match="left out with --exclude-bucket"):
         restore_backup(folder, [scene.restored], buckets=["cache"])
     assert "not in the backup: cache." in run(restore, folder, "--to", scene.restored).stdout
@@ -185,7 +187,10 @@ def test_a_prefix_is_restored_with_its_versions_and_nothing_else(scene, is_one_c
                 parts = {"Parts": [{"PartNumber": 1, "ETag": etag}]}
                 client.complete_multipart_upload(**names, MultipartUpload=parts)
     folder = scene.back_up_drives(is_one_copy=is_one_copy).folder
-    result = run(restore, folder, "--to", scene.restored, "--bucket", BUCKET, "--prefix", "in/")
+    words = folder, "--to", scene.restored, "--bucket", BUCKET, "--prefix"
+    result = run(restore, *words, "/in/")
+    assert (result.return_value, "no key in these buckets" in result.stderr) == (2, True)
+    result = run(restore, *words, "in/")
     assert (result.return_value, "Restored 4 versions" in result.stdout) == (0, True), result.output
     stored_bytes = sum(path.stat().st_size for path in scene.restored.glob("shards/*/*"))
     assert (stored_bytes // len(LARGE), check_store([scene.restored]).is_whole) == (3, True)
