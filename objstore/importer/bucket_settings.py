@@ -24,6 +24,7 @@ from objstore.s3.xml import document, tag
 
 __all__ = [
     "LOCK_ENABLED",
+    "has_master_key",
     "may_replicate_deletions",
     "read_setting",
     "translated_setting",
@@ -62,6 +63,13 @@ async def may_replicate_deletions(destination: RemoteBucket) -> bool:
     """A disabled rule counts, because it collects deletions while it is paused."""
     found = await destination.document("replication")
     return found is None or b"<DeleteReplication><Status>Enabled<" in found.body
+
+
+async def has_master_key(destination: RemoteBucket, name: str) -> bool:
+    """Raises `OutboundError`."""
+    path, query = b"kms/v1/key/list", {"pattern": name}
+    response = await destination.client.request("GET", "minio", path, query=query)
+    return f'"name":"{name}"'.encode() in response.body
 
 
 async def translated_setting(
@@ -141,10 +149,7 @@ async def _with_usable_key(
     if names_default_key(key_id):
         return body, []
     name = key_name(key_id) or key_id
-    request = partial(
-        destination.client.request, "GET", "minio", b"kms/v1/key/list", query={"pattern": name}
-    )
-    if f'"name":"{name}"'.encode() in (await retry(request)).body:
+    if await retry(partial(has_master_key, destination, name)):
         return body, []
     warning = (
         f"the destination has no KMS key {name}, so SSE-S3 takes its place; "

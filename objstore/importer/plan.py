@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from enum import Enum, auto
+from itertools import groupby, takewhile
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from objstore.importer.records import NULL, Attributes, Claim, Version
@@ -66,8 +68,9 @@ def plan_key(
     ]
     # The destination orders versions by date, so each date must exceed the previous one.
     earliest, hidden_from = 1, min(foreign, default=None)
+    late = _late_dates(listed, there.keys(), by_id.keys())
     for version in listed:
-        date = max(min(version.mtime, date_max), earliest)
+        date = max(min(late.get(version.version_id, version.mtime), date_max), earliest)
         if version.version_id == NULL:
             date = max(date, date_min)
         own = by_id.get(version.version_id, [])
@@ -85,6 +88,22 @@ def plan_key(
             yield Step(Action.DELETE, covering[-1]._replace(stored_etag=found.etag))
         else:
             yield Step(Action.FORGET, by_id[version_id][-1])
+
+
+def _late_dates(
+    listed: Sequence[Version], present: Collection[str], claimed: Collection[str]
+) -> dict[str, int]:
+    """Return dates at the end of their second for the missing versions that follow its last present one. The keys are IDs.
+
+    A source may list whole seconds, while a version that the importer did not write has its exact date at the destination.
+    """
+    dates: dict[str, int] = {}
+    for mtime, group in groupby(listed, key=attrgetter("mtime")):
+        ids = [version.version_id for version in group]
+        missing = list(takewhile(lambda one: one not in present, reversed(ids)))
+        if mtime % 1000 == 0 and any(one in present and one not in claimed for one in ids):
+            dates |= {one: max(mtime, mtime + 999 - back) for back, one in enumerate(missing)}
+    return dates
 
 
 def _resembles(version: Version | None, present: Version) -> bool:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from objstore.importer.bucket_settings import has_master_key
 from objstore.importer.context import Context
 from objstore.importer.default_retention import RetentionGuard
 from objstore.importer.listing import lock_of
@@ -31,6 +32,7 @@ from objstore.importer.remote import RemoteBucket
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.digests import DigestSet
 from objstore.model.instant import Instant
+from objstore.model.key_ids import key_name
 from objstore.model.limits import GIB, MIB
 from objstore.model.merge import Provenance
 from objstore.model.names import VersionId
@@ -50,6 +52,7 @@ PARTS_AT_ONCE: Final = 4
 _BUFFERED_MAX: Final = MIB
 _PART_BYTES: Final = 64 * MIB
 _SSE: Final = "x-amz-server-side-encryption"
+_KEY_ID: Final = f"{_SSE}-aws-kms-key-id"
 _METADATA: Final = (
     *("cache-control", "content-disposition", "content-encoding", "content-language"),
     *("content-type", "expires", "x-amz-website-redirect-location"),
@@ -153,6 +156,7 @@ class Transfer:
         half = (context.options.parallel + 1) // 2 if self._reads_drives else _ENTRIES_MAX
         self._batcher = MergeBatcher(self._client, self._bucket, min(half, _ENTRIES_MAX))
         self._guard = RetentionGuard(context, destination, self._batcher.merge)
+        self._has_key: dict[str, bool] = {}
 
     async def predict(self, version: Version) -> None:
         """Raise `ItemError` if `copy` would refuse a version because of the default retention. Writes nothing."""
@@ -380,11 +384,25 @@ class Transfer:
         if lock.endswith("/ON"):
             headers["x-amz-object-lock-legal-hold"] = "ON"
         if _SSE in read:
-            headers[_SSE] = "AES256"  # The source's master keys do not exist here.
+            headers |= await self._encryption(read)
         if read.get("x-amz-storage-class") == "REDUCED_REDUNDANCY":
             headers["x-amz-storage-class"] = "REDUCED_REDUNDANCY"
         headers |= await self._guard.headers(version.key, headers)
         return headers, Attributes(tags, lock)
+
+    async def _encryption(self, read: Mapping[str, str]) -> dict[str, str]:
+        """An SSE-KMS object keeps its key if the destination has one of that name. Any other gets SSE-S3."""
+        name = key_name(read.get(_KEY_ID, ""))
+        if name and name not in self._has_key:
+            try:
+                self._has_key[name] = await has_master_key(self._destination, name)
+            except OutboundError as error:
+                if error.status != 403:
+                    raise
+                self._has_key[name] = False
+        if name and self._has_key[name]:
+            return {_SSE: "aws:kms", _KEY_ID: name}
+        return {_SSE: "AES256"}
 
     def _is_md5(self, headers: Mapping[str, str]) -> bool:
         return self._trusts_etags and _has_md5_etag(headers) and VERIFIED not in headers
