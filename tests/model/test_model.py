@@ -130,6 +130,7 @@ def maintain_what_only_a_snapshot_keeps(campaign):
     if len(machine.store.directories) > 1:
         machine.replace_drive(0)
     machine.back_up_and_restore(0)
+    machine.back_up_and_restore(0, is_one_copy=True, directories=3)
     machine.restore_snapshot(ROOT, 0, "")
     assert [version.key for version in machine.bucket.visible()] == [*uploads]
     machine.damage_shared_data("docs/a", ["logs/a"], True, True, False)
@@ -150,6 +151,7 @@ def heal_shared_data(campaign):
             machine.choose_code(goal)
     if machine.store.shape.directories > 3:
         machine.retire_drive(0)
+    machine.back_up_and_restore(0, directories=2)
     machine.add_drive()
     machine.replace_drive(1)
     machine.move_damage_during_scrub("logs/a", "docs/a")

@@ -16,16 +16,21 @@ from tests.model.wire import read_bucket
 
 
 class Backups(Machine):
-    @step(at_most=2, days=st.sampled_from([0, 3]))
-    def back_up_and_restore(self, days):
+    @step(
+        at_most=2,
+        days=st.sampled_from([0, 3]),
+        is_one_copy=st.booleans(),
+        directories=st.sampled_from([0, 1, 2, 3, 6]),
+    )
+    def back_up_and_restore(self, days, is_one_copy=False, directories=0):
         stored = stored_bytes(self.store, self.began_ms)
-        saved, expected = self.back_up(), self.bucket.versions()
+        saved, expected = self.back_up(is_one_copy), self.bucket.versions()
         require(saved.code == 0, READ_BACK, f"the backup of a healthy store ends with {saved}")
         self.clock.advance(days * DAY)
         self.store.run_lifecycle()
-        self.require_in_backup(expected, stored)
+        self.require_in_backup(expected, stored, directories)
 
-    def back_up(self):
+    def back_up(self, is_one_copy=False):
         """Add a backup to the store's series, which is on the same filesystem and therefore shares hard links."""
         store, source = self.store, self.store.directories
         if store.is_cluster:
@@ -33,12 +38,14 @@ class Backups(Machine):
                 f"--peer-address={store.peer_addresses[0]}",
                 f"--cluster-secret-file={store.secret_file}",
             ]
-        return store.command("backup", *source, f"--to={store.home / 'backups'}", "--keep=2")
+        form = ["--one-copy"] if is_one_copy else []
+        return store.command("backup", *source, f"--to={store.home / 'backups'}", "--keep=2", *form)
 
-    def require_in_backup(self, expected, stored=None):
-        """Restore the last backup, start it, and read the bucket."""
+    def require_in_backup(self, expected, stored=None, directories=0):
+        """Restore the last backup, start it, and read the bucket. By default it gets as many directories as a node has."""
         folder = max((self.store.home / "backups").glob("*Z"))
-        shape, home = Shape(1, self.store.shape.directories), self.store.home / "restored"
+        shape = Shape(1, directories or self.store.shape.directories)
+        home = self.store.home / "restored"
         with closing(Store(shape, home, defaults=self.store.defaults)) as copy:
             restored = self.store.command(
                 "restore", folder, "--as-new", *(f"--to={one}" for one in copy.directories)
