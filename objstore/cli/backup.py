@@ -179,7 +179,9 @@ def backup(  # noqa: PLR0913 - one for each option
     **given: str | None,
 ) -> int:
     from objstore.cli.backup_stores import ClusterStore, StandaloneStore  # noqa: PLC0415 - see the module docstring
+    from objstore.config.settings import LogSettings  # noqa: PLC0415 - likewise
     from objstore.integrity.backup.folder import Request  # noqa: PLC0415 - likewise
+    from objstore.observability.logs import configure_logs  # noqa: PLC0415 - likewise
     from objstore.server.process.allocator import share_one_heap  # noqa: PLC0415 - likewise
 
     if (dirs or catalog_dirs) and (config or any(given.values())):
@@ -187,6 +189,9 @@ def backup(  # noqa: PLR0913 - one for each option
             "Pass either the directories of a standalone store or a cluster node. For a cluster, omit the directories."
         )
     share_one_heap()
+    configure_logs(
+        LogSettings(log_level="error")
+    )  # Peers log their connections, and a trial restore its rings.
     began_s, line = time.monotonic(), ProgressLine("saved", is_logged=logs_progress)
     kept = 0 if trial_restore else keep or 0
     request = Request(to, kept, verify_percent, excluded_buckets, line.show, line.show_catalog)
@@ -336,12 +341,16 @@ def _try_to_record(
         record(msgspec.structs.replace(result, duration_s=time.monotonic() - began_s))
     except (OSError, StartupError) as error:
         if result.outcome == "complete":
-            cause = "; ".join(error.causes) if isinstance(error, StartupError) else error
+            cause = _cause_of(error)
             click.echo(
                 f"Note: the store could not record this backup, and may report it as overdue: {cause}"
             )
         return False
     return True
+
+
+def _cause_of(error: StartupError | OSError) -> str:
+    return "; ".join(error.causes) if isinstance(error, StartupError) else str(error)
 
 
 def _after_trial(made: Backup, scratch: Path, keep: int, line: ProgressLine) -> Backup:
@@ -362,7 +371,7 @@ def _after_trial(made: Backup, scratch: Path, keep: int, line: ProgressLine) -> 
             )
         problems = [*found.warnings, *found.damaged, *found.unreadable]
     except (StartupError, OSError) as error:
-        problems = [str(error)]
+        problems = [f"{_cause_of(error)} in {scratch}"]
     if problems or made.warnings or made.manifest.unreadable:
         return made._replace(
             warnings=(*made.warnings, *(f"trial restore: {one}" for one in problems))

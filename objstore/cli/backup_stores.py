@@ -13,12 +13,10 @@ from msgspec.structs import replace
 from objstore.cli.backup_output import filesystem_of
 from objstore.cli.directories import reach_store
 from objstore.clock import SystemClock
-from objstore.config.settings import LogSettings
 from objstore.drives.last_backup import write_last_backup
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.folder import Backup, Request
 from objstore.model.backup_result import BackupResult
-from objstore.observability.logs import configure_logs
 
 if TYPE_CHECKING:
     from objstore.cli.cluster.backup_source import RemoteCluster
@@ -70,7 +68,6 @@ class ClusterStore:
         from objstore.integrity.backup.cluster import create_cluster_backup  # noqa: PLC0415 - likewise
 
         self._nodes = find_cluster(self._given, os.environ, self._config)
-        configure_logs(LogSettings(log_level="error"))  # peers log every connection
         return create_cluster_backup(self._nodes, request)
 
     def record(self, result: BackupResult) -> None:

@@ -43,7 +43,10 @@ _BESIDE_ORIGINAL: Final = (
 )
 _REPLACES_ORIGINAL: Final = "Stop the original server first. To run both, restore with --as-new."
 _SAME_SETTINGS: Final = "Use the original's command (serve or server), options and variables, because they affect who has access."
-_NEW_ID: Final = "The store has a new ID, so change the setting store_id if you use it."
+_NEW_ID: Final = (
+    "The store has a new ID, so change the setting store_id if you use it. Its first backup is a full one, and --keep does not "
+    "remove the backups of the original."
+)
 _NEWER_STAYS: Final = (
     "Newer versions and delete markers in the running store stay current. To replace objects in a bucket without versioning, "
     "add --overwrite."

@@ -277,11 +277,10 @@ def test_a_store_with_a_dead_disk_is_saved_and_restored(tmp_path):
         assert (code, f"{directories[1]} belongs to the store and {why}" in errors) == (1, True)
         assert (len(folders(to)), folders(to)[0]) == (2, complete)
     degraded = folders(to)[1]
-    assert run(restore, degraded, *into(tmp_path / name for name in "mn")) == (0, "")
-    for names in ("efg", "wxyz"):
+    for names, expected in (("efg", (0, False)), ("wxyz", (1, True))):
         places = [tmp_path / name for name in names]
         code, errors = run(restore, degraded, *into(places))
-        assert (code, str(directories[1]) in errors) == (1, True), errors
+        assert (code, str(directories[1]) in errors) == expected, errors
         empty = [place.name for place in places if not any(place.iterdir())]
         assert empty == (["x"] if len(places) == 4 else [])
         with S3Server(places, syncs=False) as server:

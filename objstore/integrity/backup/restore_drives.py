@@ -168,8 +168,8 @@ def _verified(
 def _missing_parts(restored: Restored, folder: Path, absent: Sequence[str]) -> list[str]:
     manifest = restored.manifest
     warnings = [
-        f"the backup lacks the store's directory {path}: to rebuild its data from the other directories, "
-        "start the server with an empty filesystem mounted there, or with an empty directory at another path"
+        f"the backup lacks the store's directory {path}, so one target stays empty. To rebuild its data from the others, list "
+        "that target when you start the server; if it has the old path, mount an empty filesystem there first"
         for path in absent
     ]
     warnings += [

@@ -47,13 +47,13 @@ def assign_targets(
 def _data_targets(
     folder: Path, manifest: BackupManifest, directories: Sequence[Path]
 ) -> dict[SavedDrive, Path] | None:
-    """Directories for drives that the backup lacks are optional and stay empty."""
+    """The directories for drives that the backup lacks stay empty."""
     layout = read_layout(manifest.holders(folder, CONTROL_FILE_NAME))
     drives = [drive for drive in manifest.drives if not is_catalog_drive(drive.drive_id)]
-    saved = total = len(drives)
+    total = len(drives)
     if layout is not None:
         total += len(layout.other_directories({drive.slot for drive in drives}))
-    if not saved <= len(directories) <= total:
+    if len(directories) != total:
         return None
     # Folders are numbered by their position in the backup command, so the same list puts each drive back in its place.
     by_number = {str(number): directory for number, directory in enumerate(directories, 1)}
