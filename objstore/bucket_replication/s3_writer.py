@@ -294,7 +294,8 @@ class S3Writer(Writer):
             is_empty = not (lock.retention or lock.legal_hold or extras.has_lock(found))
             if not (is_tags or is_empty or extras.LOCK.name in self._negotiation.may_drop):
                 await put()
-            elif not await self._fallbacks.call(extra, put):
+            # Tags that never changed went with the upload, which has reported them if they were dropped.
+            elif not await self._fallbacks.call(extra, put) and (stamps.tags or not is_tags):
                 item.dropped[extra] = self._fallbacks.used[extra]
 
     async def _put_document(self, key: bytes, query: Query, body: bytes) -> Response:

@@ -30,7 +30,8 @@ _REMEDIES: Final = {
     ("missing",): "enable paused rules, and run `{resync}`.",
     ("content", "metadata", "date"): "delete the replica by its version ID, then resync. If the destination "
     "replicates version deletions back, first copy the version to a new one at the source.",
-    ("tags", "lock"): "set the source's values on the replica.",
+    ("tags", "lock"): "set the source's values on the replica. "
+    "A store without tags keeps this difference; `{status}` shows what was dropped.",
     ("extra", "order"): "delete the versions that only the destination has.",
     ("catalog",): "`{status}` shows what the catalog waits for. If it shows nothing, "
     "and the destination has no commits of its own, resync.",

@@ -99,6 +99,11 @@ async def test(client: api.Client, name: str, bucket: str | None, *, is_json: bo
     result = await api.post(client, api.TargetTest, f"targets/{quote(name, safe='')}/test", **body)
     echo_response(result, (), is_json=is_json)
     echo(f"{name}: {result.error or 'OK'}", err=is_json or not result.is_ok)
+    if not result.is_ok:
+        echo(
+            "The test failed. Check the target's address and credentials, and their permissions at the target.",
+            err=True,
+        )
     for warning in filter(None, result.warnings or [result.warning]):
         echo(f"Warning: {warning}.", err=True)
     return int(not result.is_ok)
