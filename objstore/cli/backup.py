@@ -178,20 +178,14 @@ def backup(  # noqa: PLR0913 - one for each option
     is_json: bool,
     **given: str | None,
 ) -> int:
-    from objstore.cli.backup_stores import ClusterStore, StandaloneStore  # noqa: PLC0415 - see the module docstring
-    from objstore.config.settings import LogSettings  # noqa: PLC0415 - likewise
+    from objstore.cli.backup_stores import ClusterStore, StandaloneStore, prepare_process  # noqa: PLC0415 - keeps --help fast
     from objstore.integrity.backup.folder import Request  # noqa: PLC0415 - likewise
-    from objstore.observability.logs import configure_logs  # noqa: PLC0415 - likewise
-    from objstore.server.process.allocator import share_one_heap  # noqa: PLC0415 - likewise
 
     if (dirs or catalog_dirs) and (config or any(given.values())):
         raise click.UsageError(
             "Pass either the directories of a standalone store or a cluster node. For a cluster, omit the directories."
         )
-    share_one_heap()
-    configure_logs(
-        LogSettings(log_level="error")
-    )  # Peers log their connections, and a trial restore its rings.
+    prepare_process()
     began_s, line = time.monotonic(), ProgressLine("saved", is_logged=logs_progress)
     kept = 0 if trial_restore else keep or 0
     request = Request(to, kept, verify_percent, excluded_buckets, line.show, line.show_catalog)
@@ -212,15 +206,12 @@ def backup(  # noqa: PLR0913 - one for each option
             )
         made = store.save(request)
         if trial_restore:
-            made = _after_trial(
-                made, trial_restore, keep or 0, ProgressLine("restored", is_logged=logs_progress)
-            )
+            trial_line = ProgressLine("restored", is_logged=logs_progress)
+            made = _after_trial(made, trial_restore, keep or 0, trial_line)
     except StartupError as error:
         show_progress()
         code = print_startup_error(error, "No backup was created:")
-        failure = BackupResult(
-            outcome="failed", folder=str(to.absolute()), problems=tuple(error.causes)
-        )
+        failure = BackupResult(outcome="failed", folder=str(to.absolute()), problems=error.causes)
         _try_to_record(store.record, failure, began_s)
         return code
     finally:
@@ -230,9 +221,8 @@ def backup(  # noqa: PLR0913 - one for each option
     with json_result(is_json=is_json) as result:
         result.update(_summary(made))
         _describe(made, store.filesystems, is_tried=bool(trial_restore))
-        is_recorded = _try_to_record(
-            store.record, _result_of(made, has_command=bool(then)), began_s
-        )
+        outcome = _result_of(made, has_command=bool(then))
+        is_recorded = _try_to_record(store.record, outcome, began_s)
         result["is_recorded"] = is_recorded and _is_complete(made)
     return _report_faults(made, _CLUSTER_LOST_STEP if made.manifest.is_cluster else _LOST_STEP)
 

@@ -13,15 +13,24 @@ from msgspec.structs import replace
 from objstore.cli.backup_output import filesystem_of
 from objstore.cli.directories import reach_store
 from objstore.clock import SystemClock
+from objstore.config.settings import LogSettings
 from objstore.drives.last_backup import write_last_backup
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.folder import Backup, Request
 from objstore.model.backup_result import BackupResult
+from objstore.observability.logs import configure_logs
+from objstore.server.process.allocator import share_one_heap
 
 if TYPE_CHECKING:
     from objstore.cli.cluster.backup_source import RemoteCluster
 
-__all__ = ["ClusterStore", "StandaloneStore"]
+__all__ = ["ClusterStore", "StandaloneStore", "prepare_process"]
+
+
+def prepare_process() -> None:
+    share_one_heap()
+    # Peers log their connections, and a trial restore its rings.
+    configure_logs(LogSettings(log_level="error"))
 
 
 class StandaloneStore:

@@ -44,12 +44,16 @@ _BESIDE_ORIGINAL: Final = (
 _REPLACES_ORIGINAL: Final = "Stop the original server first. To run both, restore with --as-new."
 _SAME_SETTINGS: Final = "Use the original's command (serve or server), options and variables, because they affect who has access."
 _NEW_ID: Final = (
-    "The store has a new ID, so change the setting store_id if you use it. Its first backup is a full one, and --keep does not "
-    "remove the backups of the original."
+    "The store has a new ID, so change the setting store_id if you use it. Its first backup is a full one, and "
+    "`backup --keep` does not remove the backups of the original."
+)
+_IMPORT_STEP: Final = (
+    "2. Put its root keys into SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY. "
+    "Then run, with the running store's URL and keys:"
 )
 _NEWER_STAYS: Final = (
     "Newer versions and delete markers in the running store stay current. To replace objects in a bucket without versioning, "
-    "add --overwrite."
+    "use `import --overwrite`."
 )
 _SCRATCH_ADDRESS: Final = "127.0.0.1:9010"
 _RESTORED_STEP: Final = f"start the server and {REPAIR_STEP}"
@@ -57,7 +61,7 @@ _OTHER_BACKUP_STEP: Final = (
     "To get these objects from another backup, see --bucket in `objstore-node restore --help`."
 )
 _WARNINGS_STEP: Final = (
-    "if the store lacks what you need, empty its directories and restore another backup."
+    "if the store lacks what you need, restore another backup into other directories."
 )
 
 _HELP: Final = """Restore a store, or some of its buckets, from a backup.
@@ -196,30 +200,29 @@ def _describe_store(
 def _describe_import(
     made: Restored, dirs: Sequence[Path], catalog_dirs: Sequence[Path], buckets: Sequence[str]
 ) -> None:
-    ports = f"--address {_SCRATCH_ADDRESS} --console-address 127.0.0.1:9011"
-    click.echo(
-        f"Restored {counted(made.versions_count, 'version')} into a temporary store. To copy them into the running store:"
+    start = _start_command(
+        dirs, catalog_dirs, address=_SCRATCH_ADDRESS, console_address="127.0.0.1:9011"
     )
-    click.echo(f"1. Start the temporary store: {_start_command(dirs, catalog_dirs)} {ports}")
-    click.echo(
-        "2. Put its root keys into SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY. Then run, with the running store's URL and keys:"
-    )
+    count = counted(made.versions_count, "version")
+    click.echo(f"Restored {count} into a temporary store. To copy them into the running store:")
+    click.echo(f"1. Start the temporary store: {start}")
+    click.echo(_IMPORT_STEP)
     for name in dict.fromkeys(buckets):
+        source = f"http://{_SCRATCH_ADDRESS}/{name}"
         # The journal of an earlier recovery would skip the versions that were deleted again.
-        source, journal = (
-            f"http://{_SCRATCH_ADDRESS}/{name}",
-            dirs[0].absolute() / f"import-{name}.db",
-        )
-        click.echo(f"   {suggest('import', source, journal=journal)} --no-delete --to URL")
-    click.echo("3. Stop the temporary store, and delete its directory.")
+        journal = dirs[0].absolute() / f"import-{name}.db"
+        click.echo(f"   {suggest('import', source, no_delete=True, journal=journal, to='URL')}")
+    click.echo(
+        "3. Stop the temporary store. It holds only a copy of the backup, so you need not keep it."
+    )
     click.echo(_NEWER_STAYS)
 
 
-def _start_command(dirs: Sequence[Path], catalog_dirs: Sequence[Path]) -> str:
+def _start_command(dirs: Sequence[Path], catalog_dirs: Sequence[Path], **options: str) -> str:
     catalog = list(map(str, catalog_dirs))
     if any(map(concerns_minio, dirs)):
-        return suggest("server", *map(volume_of, dirs), catalog_dir=catalog)
-    return suggest("serve", *dirs, catalog_dir=catalog)
+        return suggest("server", *map(volume_of, dirs), catalog_dir=catalog, **options)
+    return suggest("serve", *dirs, catalog_dir=catalog, **options)
 
 
 def _survived_drives(made: Restored, dirs: Sequence[Path]) -> int:

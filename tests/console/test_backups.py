@@ -192,6 +192,9 @@ def test_the_commands_of_a_cluster_name_a_node(page, store):
     page.get_by_text("&& restic backup").wait_for()
     words = copied(page, "backups.set-up")
     assert words[2:6] == ["--peer-address", "n1:9002", "--cluster-secret-file", "/etc/c key"]
-    assert words[-2:] == ["--then", "ln -sfnr . ../latest && cd ../latest && restic backup --tag objstore --ignore-ctime ."]
+    assert words[-2:] == [
+        "--then",
+        "ln -sfnr . ../latest && cd ../latest && restic backup --tag objstore --ignore-ctime .",
+    ]
     assert copied(page, "backups.restore.store")[2:] == ["BACKUP", "--to", "/mnt/restored"]
     page.unroute_all(behavior="wait")

@@ -154,7 +154,7 @@ def _require_buckets(folder: Path, manifest: BackupManifest, buckets: Collection
     saved = sorted(layout.buckets.values())
     for name in sorted(set(buckets).difference(saved)):
         cause = (
-            ", which was left out with --exclude-bucket"
+            ", which was left out with `backup --exclude-bucket`"
             if name in manifest.excluded_buckets
             else ""
         )

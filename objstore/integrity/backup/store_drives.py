@@ -38,6 +38,7 @@ __all__ = ["Metadata", "StoreDrives", "copy_metadata", "find_drives", "left_out"
 
 _BLANK: Final = "it is empty, missing or not mounted"
 _IF_ALL_LOST: Final = "If the missing drives are permanently lost, restore an earlier backup"
+_UNLISTED: Final = {DATA_ROLE: "was not listed", CATALOG_ROLE: "was not listed or found"}
 _NOT_FOUND: Final = "this catalog drive was not listed or found"
 
 
@@ -230,7 +231,7 @@ def left_out(layout: StoreLayout, sources: StoreDrives) -> Iterator[tuple[str, s
     slots = {drive.slot for drive in sources.drives}
     for role in (DATA_ROLE, CATALOG_ROLE):
         for path in layout.other_directories(slots, role):
-            why = f"cannot be read ({unusable.pop(path)})" if path in unusable else "was not listed"
+            why = f"cannot be read ({unusable.pop(path)})" if path in unusable else _UNLISTED[role]
             yield f"{path} belongs to the store and {why}", role
     for path, cause in unusable.items():
         yield f"{path} was left out: {cause}", ""

@@ -31,6 +31,7 @@ from objstore.model.instant import Instant
 from objstore.storage.format import PREFIX_BYTES, ShardId
 from objstore.storage.layout import SHARDS_NAME
 from objstore.storage.open_shards import verify_file
+from objstore.tasks import supervised_thread
 
 __all__ = [
     "MARKER_NAME",
@@ -116,7 +117,7 @@ class Unfinished:
                 while not has_ended.wait(SYNC_EVERY_S):
                     self._sync()
 
-        thread = threading.Thread(target=repeat, daemon=True)
+        thread = supervised_thread(repeat, "backup-sync")
         thread.start()
         try:
             yield

@@ -162,7 +162,7 @@ def test_a_bucket_is_left_out_and_its_last_backup_stays(scene, tmp_path, is_clus
     (first, _), (folder, manifest) = backups_in(scene.to)
     assert (first, manifest.shards, manifest.excluded_buckets) == (whole, 0, ("cache",))
     assert not any(b"a secret" in path.read_bytes() for path in folder.glob("1/catalog/*"))
-    with pytest.raises(StartupError, match="left out with --exclude-bucket"):
+    with pytest.raises(StartupError, match="left out with `backup --exclude-bucket`"):
         restore_backup(folder, [scene.restored], buckets=["cache"])
     assert "not in the backup: cache." in run(restore, folder, "--to", scene.restored).stdout
     with TinyServer(scene.restored) as server:
