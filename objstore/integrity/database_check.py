@@ -79,18 +79,19 @@ def check_databases(
     directories: Mapping[DriveId, Path],
     on_versions: Callable[[int], None] = lambda _: None,
     *,
-    checks_pages: bool = True,
+    is_temporary: bool = False,
 ) -> DatabaseCheck:
     """Verify the catalog and the control store in each directory that has them. Blocks, and changes nothing.
 
-    The numbers that `on_versions` gets add up to `versions_count`. `checks_pages` includes SQLite's check of the catalog.
+    The numbers that `on_versions` gets add up to `versions_count`. A catalog that `is_temporary` was just written in key order,
+    and only its rows will be kept. So it needs neither reading ahead nor SQLite's check of its pages.
     """
     result = DatabaseCheck()
     partitions: dict[PartitionId, dict[DriveId, _Replica]] = {}
     for drive, path in _files(directories, CATALOG_FILE_NAME).items():
         try:
             replicas, cause, is_finished = _read_catalog(
-                path, layout, on_versions, checks_pages=checks_pages
+                path, layout, on_versions, is_temporary=is_temporary
             )
         except OBSTACLES as error:
             raise StartupError(f"{path} cannot be checked: {error}") from error
@@ -164,10 +165,10 @@ def _choose_replicas(
 
 
 def _read_catalog(
-    path: Path, layout: StoreLayout, on_versions: Callable[[int], None], *, checks_pages: bool
+    path: Path, layout: StoreLayout, on_versions: Callable[[int], None], *, is_temporary: bool
 ) -> tuple[dict[PartitionId, _Replica], str, bool]:
     """Return the replicas in a catalog file, the fault of its structure, and whether every step ran to its end."""
-    structure, is_finished = _check_pages(path) if checks_pages else ("", True)
+    structure, is_finished = ("", True) if is_temporary else _check_pages(path)
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         replicas = {PartitionId(int(number)): _Replica(int(index)) for number, index in cursors}
@@ -178,7 +179,9 @@ def _read_catalog(
             if structure:
                 replica.add(DamagedRow(structure))
             try:
-                for finding in scan_partition(connection, partition, on_versions=on_versions):
+                for finding in scan_partition(
+                    connection, partition, on_versions, reads_ahead=not is_temporary
+                ):
                     if isinstance(finding, DamagedRow):
                         replica.add(finding)
                     else:

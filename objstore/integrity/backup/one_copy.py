@@ -143,8 +143,7 @@ def _verify(target: Path, drive: DriveId, show: CatalogProgress) -> tuple[Losses
             "the backup's copy of the control store cannot be read", next_step="try again"
         )
     on_versions = counter(show, "verifying the catalog", versions_count([target]))
-    # The backup keeps only the rows of this file, not its pages.
-    databases = check_databases(layout, {drive: target}, on_versions, checks_pages=False)
+    databases = check_databases(layout, {drive: target}, on_versions, is_temporary=True)
     missing = missing_objects(layout, {drive: target}, {drive: target}, databases.applied)
     damage = [f"{name} is damaged ({cause})" for (_, name), cause in databases.damaged.items()]
     if databases.has_unknown_loss:

@@ -53,8 +53,9 @@ _Finding: TypeAlias = Extent | DamagedRow
 def scan_partition(
     connection: apsw.Connection,
     partition: PartitionId,
-    ahead: ReadAhead | None = None,
     on_versions: Callable[[int], None] = lambda _: None,
+    *,
+    reads_ahead: bool = True,
 ) -> Iterator[_Finding]:
     """Verify a partition's rows. Yield a `DamagedRow` for each damaged one, and the data extent of each intact version or part.
 
@@ -63,7 +64,7 @@ def scan_partition(
     """
     try:
         verifier, counts = (
-            RowVerifier(connection, partition, ahead or ReadAhead()),
+            RowVerifier(connection, partition, ReadAhead() if reads_ahead else None),
             Counter[bytes](),
         )
         # An open cursor would hold a transaction.
