@@ -44,6 +44,7 @@ _TRIES: Final = 2_000
 _AGAIN_S: Final = 0.005
 _PAGES: Final = 4_096
 _CACHE_KIB: Final = 2_048
+_COPY_CACHE_KIB: Final = 256
 _VERSION: Final = "PRAGMA data_version"
 _HOLD: Final = "BEGIN; SELECT 1 FROM partitions WHERE 0; PRAGMA data_version"
 _REPLICAS: Final = """
@@ -227,6 +228,8 @@ def _copy(source: apsw.Connection, path: Path, on_pages: Counter) -> None:
             has_holes, scanned_bytes = source.pragma("freelist_count") > _PAGES, 0
             target.pragma("locking_mode", "EXCLUSIVE")  # It then needs no shared memory map.
             target.pragma("synchronous", "OFF")  # The whole backup is synced before its manifest.
+            for connection in (source, target):  # No page is used twice.
+                connection.pragma("cache_size", -_COPY_CACHE_KIB)
             with target.backup("main", source, "main") as backup:
                 while not backup.done:
                     backup.step(_PAGES)
