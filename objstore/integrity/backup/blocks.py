@@ -43,6 +43,8 @@ class BlockSaver:
     layout: Layout
     earlier: Sequence[Path]
     """The drives of the store's earlier backups with one copy, newest first."""
+    recent: Sequence[Path]
+    """Those of them that are tried before the store: the previous one, and the newest one that has all buckets of this backup."""
     originals: Sequence[Path]
     """Other folders that can have the same files: a store with one drive needs no change of layout."""
     unfinished: Unfinished
@@ -108,7 +110,7 @@ class BlockSaver:
     def _reuse(
         self, shard_id: ShardId, length: int, originals: Sequence[Path]
     ) -> tuple[Reuse, int]:
-        """Take a block from this backup, an interrupted run, the previous backup or `originals`. Also return the bytes copied."""
+        """Take a block from this backup, an interrupted run, a recent backup or `originals`. Also return the bytes copied."""
         path = shard_path(self.target, shard_id)
         path.parent.mkdir(parents=True, exist_ok=True)
         if link_to_sibling(self.target, shard_id):
@@ -117,7 +119,7 @@ class BlockSaver:
         if reuse is Reuse.NONE:
             previous = next(iter(self.earlier), None)
             if not link_unless_due(previous, path, shard_id, length, self.rotation):
-                return self._take([*self.earlier[:1], *originals], shard_id)
+                return self._take([*self.recent, *originals], shard_id)
             reuse = Reuse.UNVERIFIED
         remember_origin(self.target, shard_id)
         return reuse, 0

@@ -115,12 +115,10 @@ def take_one_copy(source: Source, request: Request, unfinished: Unfinished) -> B
         unverified_shards=saver.unverified,
         rotation_end=saver.rotation.end,
     )
-    # A pack is linked as a whole, so one with the rows of an excluded bucket would bring those along.
-    may_link = set(manifest.excluded_buckets) <= set(passes.excluded_before)
     catalog_bytes = (target / CATALOG_FILE_NAME).stat().st_size
     on_bytes = counter(request.catalog_progress, "packing the catalog", catalog_bytes)
     copied_bytes = saver.copied_bytes + pack_rows(
-        target, saver.earlier[:1] if may_link else (), on_bytes
+        target, _pack_bases(passes.backups, manifest), on_bytes
     )
     copied_bytes += sum(path.stat().st_size for path in target.glob("*.sqlite"))
     unknown = sorted(set(request.excluded_buckets) - names)
@@ -133,6 +131,19 @@ def take_one_copy(source: Source, request: Request, unfinished: Unfinished) -> B
         cautions=cautions,
         buckets_count=len(buckets),
     )
+
+
+def _pack_bases(backups: Sequence[tuple[Path, BackupManifest]], new: BackupManifest) -> list[Path]:
+    """Return the drives whose packs the new backup may link, the most similar first.
+
+    A pack is linked as a whole, so one with the rows of an excluded bucket would bring those along.
+    """
+    excluded = set(new.excluded_buckets)
+    usable = [
+        (path, one) for path, one in reversed(backups) if excluded <= set(one.excluded_buckets)
+    ]
+    usable.sort(key=lambda backup: len(backup[1].excluded_buckets))
+    return [path / _DRIVE_FOLDER for path, _ in usable]
 
 
 def _verify(target: Path, drive: DriveId, show: CatalogProgress) -> tuple[Losses, list[str]]:
@@ -158,8 +169,8 @@ class _Passes:
         self, source: Source, request: Request, unfinished: Unfinished, catalog: CatalogCopy
     ) -> None:
         self.warnings: list[str] = []
-        self.excluded_before: Sequence[str] = ()
-        """The buckets that the previous backup has left out."""
+        self.backups: Sequence[tuple[Path, BackupManifest]] = ()
+        """The store's earlier backups with one copy, oldest first."""
         self.is_one_moment = True
         self.is_repeated = False
         """Partitions were read again, so some saved blocks may no longer be referenced."""
@@ -194,16 +205,22 @@ class _Passes:
 
     def _begin(self, store: str) -> tuple[BlockSaver, OneCopyLayout]:
         unfinished, request = self._unfinished, self._request
-        backups = unfinished.begin(Series(store, is_one_copy=True))
+        self.backups = backups = unfinished.begin(Series(store, is_one_copy=True))
         manifests = [manifest for _, manifest in backups]
         earlier = [path / _DRIVE_FOLDER for path, _ in reversed(backups)]
-        self.excluded_before = manifests[-1].excluded_buckets if manifests else ()
+        excluded = set(request.excluded_buckets)
+        covering = [
+            path / _DRIVE_FOLDER
+            for path, one in backups
+            if excluded.issuperset(one.excluded_buckets)
+        ]
         has_store_ids = bool(manifests) and manifests[-1].has_store_ids
         layout = OneCopyLayout(store, earlier[0] if has_store_ids else None)
         saver = BlockSaver(
             unfinished.path / _DRIVE_FOLDER,
             layout,
             earlier,
+            list(dict.fromkeys([*earlier[:1], *covering[-1:]])),
             self._source.originals,
             unfinished,
             next_rotation(manifests, request.verify_percent, is_resumed=unfinished.is_resumed),

@@ -85,7 +85,7 @@ def restore_layout(request: RestoreRequest, manifest: BackupManifest, store: New
         result.warnings.append(UNKNOWN_LOSS)
     if databases.damaged:
         result.warnings.append(
-            "the catalog has damaged rows, so it was not replicated. The server does that after a scrub"
+            "the catalog has damaged rows, so it has only one replica until the server starts"
         )
     else:
         store.replicate(request.catalog_progress)

@@ -169,6 +169,13 @@ def test_a_bucket_is_left_out_and_its_last_backup_stays(scene, tmp_path, is_clus
         assert contents_of(server.client()) == {BUCKET: contents_of(scene.client)[BUCKET]}
 
 
+def test_a_bucket_that_the_previous_backup_left_out_is_not_copied_again(scene):
+    scene.put("key")
+    first = scene.back_up_drives()
+    scene.back_up_drives(excluded_buckets=[BUCKET])
+    assert inodes(scene.back_up_drives().folder) == inodes(first.folder) != set()
+
+
 @pytest.mark.parametrize("is_one_copy", [False, True])
 def test_a_prefix_is_restored_with_its_versions_and_nothing_else(scene, is_one_copy):
     client = scene.client
