@@ -22,7 +22,7 @@ from objstore.config.settings import Settings
 from objstore.drives.write_fence import write_fence
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError
-from objstore.model.features import DATA_GOALS, LINKED_DATA
+from objstore.model.features import DATA_GOALS, LINKED_DATA, Feature
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
 from objstore.model.trusted_time import ReadTrustedTime
@@ -145,8 +145,8 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
         times=WriteTimes().with_spin_up(timeouts.current.spin_up_s),
         distance=stores.distance,
         cluster_id=cluster_id,
-        has_links=partial(_has_links, stores.control),
-        has_marks=partial(_has_marks, stores.control),
+        has_links=partial(_is_available, stores.control, LINKED_DATA),
+        has_marks=partial(_is_available, stores.control, DATA_GOALS),
         on_loss=lost_data.mark,
     )
     await process.stack.enter_async_context(data)
@@ -182,15 +182,11 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     return RequestPath(data, parts, gateway, control, process.readiness)
 
 
-async def _has_links(control: ControlStore) -> bool:
-    return await mirrored_level(control) >= LINKED_DATA.level
-
-
-async def _has_marks(control: ControlStore) -> bool:
+async def _is_available(control: ControlStore, feature: Feature) -> bool:
     with suppress(ObjstoreError, TimeoutError):
         async with asyncio.timeout(_LEVEL_S):
-            is_known = await mirrored_level(control) >= DATA_GOALS.level
-            return is_known or await FeatureGate(control).is_available(DATA_GOALS)
+            is_known = await mirrored_level(control) >= feature.level
+            return is_known or await FeatureGate(control).is_available(feature)
     return False
 
 

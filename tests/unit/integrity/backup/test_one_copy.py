@@ -103,12 +103,14 @@ def test_rows_without_an_intact_replica_are_named_and_the_rest_is_saved(scene, t
         assert server.client().get_object(Bucket=BUCKET, Key="intact")["Body"].read() == LARGE
 
 
-def test_a_rewrite_for_more_drives_changes_no_file_of_the_backup(tmp_path):
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_a_rewrite_for_more_drives_changes_no_file_of_the_backup(tmp_path, has_copy):
     drives, request = places(tmp_path, 4, "drive"), Request(tmp_path / "backups")
     with TinyServer(drives[:2], buckets=[BUCKET]) as server:
         client = server.client()
         client.put_object(Bucket=BUCKET, Key="large", Body=os.urandom(9 * 2**20))
-        client.copy_object(Bucket=BUCKET, Key="copy", CopySource=f"{BUCKET}/large")
+        if has_copy:
+            client.copy_object(Bucket=BUCKET, Key="copy", CopySource=f"{BUCKET}/large")
         expected = contents_of(client)
     first = create_backup(drives[:2], request, is_one_copy=True)
     with TinyServer(drives) as server:
