@@ -81,7 +81,7 @@ Exit code: 0 success; 1 the backup is incomplete, as described in the output; 2 
 \b
 Examples:
   objstore-node backup ./data --to /mnt/backup
-  objstore-node backup /mnt/a /mnt/b /mnt/c --to /mnt/backup --one-copy --keep 14
+  objstore-node backup /mnt/a /mnt/b --to /mnt/backup --one-copy --keep 14
   objstore-node backup ./data --to /mnt/backup --exclude-bucket cache
   objstore-node backup --to /mnt/backup --config /etc/objstore/objstore.toml
   objstore-node backup --to /mnt/backup --peer-address 10.0.0.1:9002 \\

@@ -247,7 +247,11 @@ class MixedCluster:
         for node in nodes:
             self.processes[node].send_signal(signal.SIGTERM)
         for node in nodes:
-            exit_code = self.processes[node].wait(_TIMEOUT_S)
+            try:
+                exit_code = self.processes[node].wait(_TIMEOUT_S)
+            except subprocess.TimeoutExpired as error:
+                error.add_note(f"the log of node {node} ends with:\n{self.log(node)[-4000:]}")
+                raise
             del self.processes[node]
             if exit_code:
                 raise RuntimeError(
