@@ -40,15 +40,16 @@ class TargetQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Connect to each target to find its status."""
 
 
-class TargetName(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class TargetRemoval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The name of a target."""
 
     name: str
 
 
-class TargetTestRequest(TargetName, frozen=True, forbid_unknown_fields=True):
-    """A request to test a target."""
+class TargetName(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The target to test."""
 
+    name: str
     bucket: str = ""
     """For an S3 target, the remote bucket to try. By default, those of the rules that use the target."""
 
@@ -234,7 +235,7 @@ class TargetsApi:
             raise ConsoleError(409, "TargetExists", text)
         return await self._shown(target, principal.region, probes=True)
 
-    async def _test(self, _principal: AdminPrincipal, request: TargetTestRequest) -> TargetTest:
+    async def _test(self, _principal: AdminPrincipal, request: TargetName) -> TargetTest:
         target = await self._targets.find(request.name)
         if target is None:
             raise _no_such_target(request.name)
@@ -262,7 +263,7 @@ class TargetsApi:
             raise NoSuchBucket(bucket_name=name)
         return bucket
 
-    async def _remove(self, _principal: AdminPrincipal, request: TargetName) -> Nothing:
+    async def _remove(self, _principal: AdminPrincipal, request: TargetRemoval) -> Nothing:
         if not await self._targets.remove(request.name):
             raise _no_such_target(request.name)
         return Nothing()

@@ -1300,6 +1300,7 @@ declare namespace Api {
   };
   type TargetName = {
     name: string;
+    bucket?: string;
   };
   type TargetOption = {
     name: string;
@@ -1311,6 +1312,9 @@ declare namespace Api {
   };
   type TargetQuery = {
     probe?: boolean;
+  };
+  type TargetRemoval = {
+    name: string;
   };
   type TargetStatus = {
     name: string;
@@ -1328,10 +1332,6 @@ declare namespace Api {
     error: string;
     warning: string;
     warnings: Array<string>;
-  };
-  type TargetTestRequest = {
-    name: string;
-    bucket?: string;
   };
   type Targets = {
     targets: Array<TargetStatus>;
