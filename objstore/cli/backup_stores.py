@@ -20,6 +20,7 @@ from objstore.integrity.backup.folder import Backup, Request
 from objstore.model.backup_result import BackupResult
 from objstore.observability.logs import configure_logs
 from objstore.server.process.allocator import share_one_heap
+from objstore.survey import responding
 
 if TYPE_CHECKING:
     from objstore.cli.cluster.backup_source import RemoteCluster
@@ -46,11 +47,12 @@ class StandaloneStore:
     def save(self, request: Request) -> Backup:
         """Raises `StartupError`."""
         with reach_store(self._volumes) as (data, catalog):
-            self._directories = (*data, *catalog)
+            # A write to a hung drive could keep the process from ending.
+            self._directories = responding((*data, *catalog))
             # Now, because a drive may hang after the copy.
             self.filesystems = set(map(filesystem_of, self._directories)) - {None}
             return create_backup(
-                self._directories,
+                (*data, *catalog),
                 request,
                 is_one_copy=self._is_one_copy,
                 needs_majority=not self._is_salvage,

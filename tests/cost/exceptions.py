@@ -27,6 +27,7 @@ MAY_GROW = {
 
 NOT_RUN = {
     "integrity.backup.": _CHECK,
+    "metadata.replicas.replay.": _CHECK,
     "integrity.database_check.": _CHECK,
     "membership.recovery.catalog_copies.": "Only `cluster recover` runs it. It copies a whole partition into a closed file.",
     "metadata.replicas.unapplied.": _CHECK,
