@@ -27,12 +27,12 @@ from urllib.parse import urlsplit
 
 import structlog
 
-from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusReply
-from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.peers.credentials import etcd_client_context
 from objstore.config.cluster_secret import read_secret_file
-from objstore.membership.control.removal import node_address
+from objstore.config.control_address import EtcdSettings
+from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.messages import DeleteReply, MembersReply, StatusReply
+from objstore.etcd.removal import node_address
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster
 from tests.kit.waiting import wait_until
@@ -42,7 +42,7 @@ NODES, FOURTH = (0, 1, 2), 3
 START_S = 20
 LEADERS = "objstore_metadata_replicas_leader "
 LOAD_BUCKETS = 12
-TUNED = {"objstore.metadata.replicas.leader_balance.STEADY_S_MAX": 5.0}
+TUNED = {"objstore.metadata.replicas.leadership.leader_balance.STEADY_S_MAX": 5.0}
 """A node that has failed several times gets leaders back as soon as a new one does, which shortens the run."""
 SIZES = (1000, 1000, 1000, 200_000)
 

@@ -33,7 +33,6 @@ from msgspec import Raw, msgpack
 from msgspec.structs import replace
 from xxhash import xxh3_64_digest, xxh3_128_hexdigest
 
-from objstore.clock import SystemClock
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.drive_records import slot_of
 from objstore.integrity.store_reader import StoreLayout, _decode
@@ -53,6 +52,7 @@ from objstore.model.objects import (
     SystemMetadata,
 )
 from objstore.model.versioned import verified_payload
+from objstore.operating_system.clock import SystemClock
 from objstore.replication.locations import located
 from objstore.service.registry import _CODEC as BUCKET_CODEC
 from objstore.storage.format import NewShard, ShardHeader, ShardId, encode_prefix

@@ -48,14 +48,13 @@ from growth_meter import (
     times,
 )
 
-from objstore.cli.bench.bodies import Bodies
-from objstore.cli.bench.bucket import elements
-from objstore.cli.bench.cases import complete_request
-from objstore.cli.bench.connection import Connection, open_connection
-from objstore.cli.bench.machine import commit, file_system, machine
-from objstore.cli.bench.request import Request, Script
-from objstore.cli.bench.signer import Signer
-from objstore.clock import SystemClock
+from objstore.bench.bodies import Bodies
+from objstore.bench.bucket import elements
+from objstore.bench.cases import complete_request
+from objstore.bench.connection import Connection, open_connection
+from objstore.bench.machine import commit, file_system, machine
+from objstore.bench.request import Request, Script
+from objstore.bench.signer import Signer
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -63,6 +62,7 @@ from objstore.metadata.stores import CatalogStore
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import ObjectKey, UploadId
 from objstore.model.objects import BucketRecord, Upload
+from objstore.operating_system.clock import SystemClock
 from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry

@@ -16,17 +16,17 @@ from typing import NamedTuple
 import uvloop
 from e2e_bench import session_pids
 
-from objstore.cli.bench.bodies import Bodies
-from objstore.cli.bench.bucket import Store
-from objstore.cli.bench.cases import CASES, Workload
-from objstore.cli.bench.load import Limits, run_load
-from objstore.cli.bench.request import Answer, OperationFailed, Request, Script
-from objstore.cli.bench.results import percentile
-from objstore.cli.bench.signer import Credentials
-from objstore.cli.bench.target import Target
-from objstore.clock import SystemClock
+from objstore.bench.bodies import Bodies
+from objstore.bench.bucket import Store
+from objstore.bench.cases import CASES, Workload
+from objstore.bench.load import Limits, run_load
+from objstore.bench.request import Answer, OperationFailed, Request, Script
+from objstore.bench.results import percentile
+from objstore.bench.signer import Credentials
+from objstore.bench.target import Target
 from objstore.config.settings import Secret
 from objstore.model.limits import KIB
+from objstore.operating_system.clock import SystemClock
 from objstore.s3.signature.canonical import canonical_query, encode_component, hash_of_text
 from objstore.testing.server import S3Server
 

@@ -19,7 +19,7 @@ import pyarrow
 from pyiceberg.catalog.sql import IcebergTables, SqlCatalog
 from sqlalchemy.orm import Session
 
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY
+from objstore.model.buckets.warehouse import ICEBERG_CATALOG_KEY
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall

@@ -23,7 +23,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.testing import S3Server
 from tests.kit.clients.importing import (

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from benchmarks.fill import Contents, FillError, fill
 from benchmarks.memory_cap import MemoryCap, evict
 from benchmarks.sdk_servers import cpu_s
-from objstore import machine
+from objstore.operating_system import machine
 from tests.kit.machines.mixed_cluster import MixedCluster, http_get, node_environment
 from tests.kit.waiting import wait_until
 

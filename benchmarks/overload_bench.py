@@ -60,9 +60,9 @@ from benchmarks.overload_load import (
 )
 from benchmarks.overload_stores import Product, Store, started
 from benchmarks.sdk_servers import Shape, isolate_network
-from objstore.cli.bench.machine import commit, machine
-from objstore.cli.bench.request import Request
-from objstore.cli.bench.results import percentile
+from objstore.bench.machine import commit, machine
+from objstore.bench.request import Request
+from objstore.bench.results import percentile
 from objstore.model.limits import KIB, MIB
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.waiting import until

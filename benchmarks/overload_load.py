@@ -20,12 +20,12 @@ from typing import NamedTuple
 
 import uvloop
 
-from objstore.cli.bench.request import Request
-from objstore.cli.bench.response import MalformedAnswer, ResponseParser
-from objstore.cli.bench.signer import Signer
-from objstore.cli.bench.target import Target
-from objstore.clock import SystemClock
+from objstore.bench.request import Request
+from objstore.bench.response import MalformedAnswer, ResponseParser
+from objstore.bench.signer import Signer
+from objstore.bench.target import Target
 from objstore.model.limits import KIB
+from objstore.operating_system.clock import SystemClock
 
 OK = "ok"
 SMALL_BYTES = 4 * KIB

@@ -22,7 +22,7 @@ import uvloop
 from msgspec import msgpack
 
 from benchmarks.notification_bench import costs, cpu_s, writer_for
-from objstore.s3.merge_batch import MergeOutcome
+from objstore.s3.objects.merge_batch import MergeOutcome
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.clients.bucket_replication import new_bucket, replicate, set_target

@@ -19,14 +19,14 @@ from pathlib import Path
 from time import monotonic
 from urllib.parse import urlsplit
 
-from objstore.cli.bench import cases
-from objstore.cli.bench.bodies import Bodies
-from objstore.cli.bench.load import Limits, run_load
-from objstore.cli.bench.request import Script
-from objstore.cli.bench.signer import Credentials
-from objstore.cli.bench.target import Target
-from objstore.clock import SystemClock
+from objstore.bench import cases
+from objstore.bench.bodies import Bodies
+from objstore.bench.load import Limits, run_load
+from objstore.bench.request import Script
+from objstore.bench.signer import Credentials
+from objstore.bench.target import Target
 from objstore.config.settings import Secret
+from objstore.operating_system.clock import SystemClock
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster
 from tests.kit.waiting import wait_until
 

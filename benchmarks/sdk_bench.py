@@ -40,9 +40,9 @@ from benchmarks.sdk_servers import (
     start_minio,
     start_objstore,
 )
-from objstore.cli.bench.machine import commit, file_system, machine
-from objstore.cli.bench.results import percentile
-from objstore.cli.bench.units import parse_list
+from objstore.bench.machine import commit, file_system, machine
+from objstore.bench.results import percentile
+from objstore.bench.units import parse_list
 from tests.kit.clients.certificates import make_certificates
 
 WARM_UP = Case("put", 1024)

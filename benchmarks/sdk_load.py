@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from objstore.cli.bench.units import render_size
+from objstore.bench.units import render_size
 from objstore.config.quantities import parse_size
 from objstore.model.limits import KIB, MIB
 from objstore.testing.endpoint import TlsFiles

@@ -17,14 +17,14 @@ from typing import NamedTuple
 
 from benchmarks.e2e_bench import memory, session_pids
 from benchmarks.sdk_load import ACCESS_KEY, BUCKET, SECRET_KEY, Client, Request
-from objstore.cli.bench.bucket import Store
+from objstore.bench.bucket import Store
+from objstore.bench.signer import Credentials
+from objstore.bench.target import Target
 from objstore.cli.bench.local_server import free_port
-from objstore.cli.bench.signer import Credentials
-from objstore.cli.bench.target import Target
-from objstore.clock import SystemClock
 from objstore.config.settings import Secret
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
+from objstore.operating_system.clock import SystemClock
 from objstore.testing.endpoint import TlsFiles
 
 START_TIMEOUT_S = 60.0

@@ -23,7 +23,7 @@ from pyiceberg.types import LongType, NestedField
 
 from benchmarks.large_costs import disk_bytes
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY
+from objstore.model.buckets.warehouse import ICEBERG_CATALOG_KEY
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall

@@ -35,7 +35,7 @@ TURNS = 6
 WRITERS = 16
 UNSPREAD_BY_NAME = """
 from objstore.metadata.partitioning import CLUSTER_SPREAD
-from objstore.service.buckets import BucketService
+from objstore.service.buckets.operations import BucketService
 
 create = BucketService.create_bucket
 

@@ -25,7 +25,7 @@ import structlog
 from botocore.config import Config
 from hypothesis import HealthCheck, settings
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.etcd_versions import etcd_programs
@@ -105,7 +105,7 @@ MEMORY_TESTS = (
     "tests/e2e/test_replicated_workers.py",
     "tests/e2e/test_store_key.py",
     "tests/e2e/test_workers.py",
-    "tests/unit/integrity/backup/test_cluster.py",
+    "tests/unit/backup/creating/test_cluster.py",
     "tests/unit/jobs/test_rebalance_histories.py",
     "tests/unit/jobs/test_sweep_histories.py",
     "tests/unit/metadata/replicas/test_store.py",
@@ -195,7 +195,7 @@ def own_cluster():
 @pytest.fixture
 def etcd_settings(etcd, request):
     """Give settings for the shared server with a key prefix that no other test has."""
-    from objstore.cluster.etcd.server_pool import EtcdSettings
+    from objstore.config.control_address import EtcdSettings
 
     return EtcdSettings(endpoints=(etcd.url,), key_prefix=f"{request.node.nodeid}/")
 

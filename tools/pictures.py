@@ -54,9 +54,9 @@ DATASETS = (
 """Bucket, key pattern, object size and count."""
 SAMPLE_S, TRAFFIC_S = 3, 66
 FAST_HISTORY = {
-    "objstore.jobs.metrics_history.History.interval_s": SAMPLE_S,
-    "objstore.jobs.metrics_history.History.first_delay_s": SAMPLE_S,
-    "objstore.admin.history.MINUTE_S": SAMPLE_S,
+    "objstore.jobs.monitoring.metrics_history.History.interval_s": SAMPLE_S,
+    "objstore.jobs.monitoring.metrics_history.History.first_delay_s": SAMPLE_S,
+    "objstore.admin.store.metrics_history.MINUTE_S": SAMPLE_S,
 }
 Served = tuple[S3Server, str]
 """A server, and the address of its console."""

@@ -44,7 +44,7 @@ SELECTED_TESTS = (
     "http/test_web_identity.py",
     "unit/machine",
     "unit/metadata/sqlite/test_checkpointer.py",
-    "unit/model/test_digests.py",
+    "unit/model/checksums/test_digests.py",
     "unit/sqlite/test_ballast.py",
     "unit/sqlite/test_file.py",
     "unit/testing/test_forks.py",

@@ -22,9 +22,9 @@ from objstore.admin.permissions import require
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.responses import JsonResponse
 from objstore.admin.routing import MethodRoute, strict_router
-from objstore.iam.denials import DenialLog
+from objstore.iam.authorization.denials import DenialLog
 from objstore.model.errors import ClientDisconnected, ObjstoreError
-from objstore.tasks import cancel_and_wait
+from objstore.runtime.tasks import cancel_and_wait
 
 __all__ = ["AdminApi", "until_disconnect"]
 

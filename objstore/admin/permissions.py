@@ -6,15 +6,15 @@ from collections.abc import Awaitable
 from typing import Final
 
 from objstore.admin.principal import AdminPrincipal, denial
-from objstore.iam.denials import ActionDenial
+from objstore.iam.authorization.denials import ActionDenial
+from objstore.iam.authorization.permission import question_of
+from objstore.iam.authorization.resources import ANY_RESOURCE, Resource
 from objstore.iam.errors import QueryRefusal
-from objstore.iam.permission import question_of
-from objstore.iam.records import account_named
 from objstore.iam.request import AdminError
-from objstore.iam.resources import ANY_RESOURCE, Resource
+from objstore.iam.state.records import account_named
 from objstore.observability import audit
 from objstore.policy.decision import Decision, Source, decide
-from objstore.service.identities import ROOT
+from objstore.service.access.identities import ROOT
 
 __all__ = ["may", "menu_of", "passes", "require"]
 

@@ -19,13 +19,13 @@ from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 from objstore.observability import audit
 from objstore.policy.caller import Caller
-from objstore.s3.access import decision_on
-from objstore.s3.auth_context import AuthorizationContext, FactAway
-from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.authorization.access import decision_on
+from objstore.s3.authorization.auth_context import AuthorizationContext, FactAway
+from objstore.s3.authorization.rules import judge
 from objstore.s3.request import RawRequest
-from objstore.s3.rules import judge
-from objstore.s3.target import parse_target
-from objstore.service.permits import FindEncryption, FindVersion, Permits
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
+from objstore.s3.routing.target import parse_target
+from objstore.service.access.permits import FindEncryption, FindVersion, Permits
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["AdminPrincipal", "client_headers", "denial", "find_bucket"]

@@ -12,21 +12,21 @@ from objstore.api.exchange import Exchange
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import AccessDenied, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
-from objstore.model.lifecycle_actions import Action
+from objstore.model.lifecycle.actions import Action
 from objstore.model.names import NULL_VERSION, BucketId
 from objstore.model.objects import BucketRecord, Versioning
-from objstore.s3.access import authorise
 from objstore.s3.access_records import AccessRecord, format_record, operation_name
-from objstore.s3.acl import takes_acls
-from objstore.s3.auth_context import AuthorizationContext, FactAway
+from objstore.s3.authorization.access import authorise
+from objstore.s3.authorization.acl import takes_acls
+from objstore.s3.authorization.auth_context import AuthorizationContext, FactAway
 from objstore.s3.configurations.access_logging import ACCESS_LOGGING
-from objstore.s3.copy_source import parse_source
+from objstore.s3.objects.copy_source import parse_source
+from objstore.s3.objects.rename import parse_rename
 from objstore.s3.outputs import DeleteObjectsOutput, ObjectHead, PostObjectOutput
-from objstore.s3.rename import parse_rename
 from objstore.s3.request import S3Request
-from objstore.service.access_log import AccessLogBuffer, AccessLogTargets
-from objstore.service.objects import ObjectStream
+from objstore.service.objects.operations import ObjectStream
 from objstore.service.registry import BucketRegistry
+from objstore.service.reports.access_log import AccessLogBuffer, AccessLogTargets
 
 __all__ = ["AccessRecorder", "is_logged"]
 

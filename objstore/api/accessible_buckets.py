@@ -12,12 +12,12 @@ from objstore.model.errors import AccessDenied
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.objects import BucketRecord
 from objstore.policy.caller import Caller
-from objstore.s3.access import decision_on
-from objstore.s3.auth_context import AuthorizationContext, FactAway
+from objstore.s3.authorization.access import decision_on
+from objstore.s3.authorization.auth_context import AuthorizationContext, FactAway
 from objstore.s3.inputs import ListBucketsInput
 from objstore.s3.operation import Operation
-from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.outputs import ListBucketsOutput
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
 from objstore.service.ports import Call
 
 __all__ = ["is_filtered_listing", "list_accessible", "only_pinned"]

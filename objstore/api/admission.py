@@ -12,7 +12,7 @@ from objstore.s3.operation import BodyKind, Operation
 from objstore.s3.request import S3Request
 from objstore.scheduling.costs import RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CLIENT, CURRENT, Scheduler, Ticket
-from objstore.service.objects import ObjectStream
+from objstore.service.objects.operations import ObjectStream
 
 __all__ = ["UNCOUNTED_BYTES_MAX", "Admission"]
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 from objstore.api.body import Receive
 from objstore.api.query_api import is_query_request
 from objstore.api.respond import Send
-from objstore.s3.hosts import HostNames, read_host
+from objstore.s3.routing.hosts import HostNames, read_host
 
 __all__ = ["Asgi", "LazyApp", "NodeApp", "is_health_probe"]
 

@@ -12,13 +12,13 @@ from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord
 from objstore.observability.audit import Access, RequestRecord
 from objstore.policy.decision import Decision
-from objstore.s3.access import Refusal, decision_on
-from objstore.s3.auth_context import AuthorizationContext, FactAway, resource_of
+from objstore.s3.authorization.access import Refusal, decision_on
+from objstore.s3.authorization.auth_context import AuthorizationContext, FactAway, resource_of
 from objstore.s3.operation import Access as AccessKind
 from objstore.s3.operation import Operation
-from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import S3Request
-from objstore.service.permits import FindEncryption, FindVersion, Permits, Refresh
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
+from objstore.service.access.permits import FindEncryption, FindVersion, Permits, Refresh
 from objstore.service.ports import ImpliedRequest
 
 __all__ = ["AuditedPermits", "unauthorized_access"]

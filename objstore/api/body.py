@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequen
 from concurrent.futures import Executor
 from typing import Any, Final, Protocol
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm
-from objstore.model.digests import DigestSet, encode_digest
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm
+from objstore.model.checksums.digests import DigestSet, encode_digest
 from objstore.model.errors import (
     BadDigest,
     ClientDisconnected,
@@ -26,11 +26,11 @@ from objstore.model.errors import (
     SlowDown,
 )
 from objstore.model.limits import KIB
-from objstore.s3.checksums import BodyExpectations
+from objstore.s3.objects.checksums import BodyExpectations
 from objstore.scheduling.accounts import Account
 from objstore.scheduling.costs import RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CURRENT, Ticket
-from objstore.service.hashing import HASH_BATCH_BYTES, RunningDigests
+from objstore.service.object_data.hashing import HASH_BATCH_BYTES, RunningDigests
 from objstore.service.ports import BodyDigests, Buffer
 
 __all__ = ["ChunkDecoder", "Receive", "RequestBody"]

@@ -6,9 +6,9 @@ from ipaddress import IPv6Address, ip_address
 from typing import Final
 
 from objstore.policy.source_ip import PROXY_HEADERS
-from objstore.s3.arguments import invalid_argument
-from objstore.s3.encryption import SSE_HEADER, has_customer_key
+from objstore.s3.objects.encryption import SSE_HEADER, has_customer_key
 from objstore.s3.request import S3Request
+from objstore.s3.syntax.arguments import invalid_argument
 
 __all__ = ["check_customer_key_transport"]
 

@@ -9,9 +9,9 @@ from msgspec import Struct
 
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
-from objstore.s3.hosts import HostNames
+from objstore.s3.routing.hosts import HostNames
 from objstore.s3.signature import Authenticator
-from objstore.service.identities import Identities
+from objstore.service.access.identities import Identities
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["Edge", "Observer"]

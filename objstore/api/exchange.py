@@ -13,7 +13,7 @@ from objstore.model.errors import (
     ObjstoreError,
 )
 from objstore.observability import audit
-from objstore.s3.auth_context import AuthorizationContext
+from objstore.s3.authorization.auth_context import AuthorizationContext
 from objstore.s3.operation import Operation
 from objstore.s3.reply import HeaderPairs
 from objstore.s3.request import S3Request

@@ -15,9 +15,9 @@ from objstore.api.body import Receive, RequestBody
 from objstore.model.instant import Instant
 from objstore.model.limits import SINGLE_PUT_BYTES_MAX
 from objstore.s3.bodies.form import FormDecoder, boundary_of
-from objstore.s3.checksums import BodyExpectations, expected_checksums
-from objstore.s3.form_fields import lowered, meant_by_form, with_file_name
-from objstore.s3.form_policy import parse_policy
+from objstore.s3.forms.fields import lowered, meant_by_form, with_file_name
+from objstore.s3.forms.policy import parse_policy
+from objstore.s3.objects.checksums import BodyExpectations, expected_checksums
 from objstore.s3.request import S3Request
 from objstore.s3.signature import Anonymous, Authenticated, Authenticator
 from objstore.s3.signature.outcome import parse_payload

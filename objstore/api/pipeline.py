@@ -32,6 +32,7 @@ from objstore.api.form import FormUpload
 from objstore.api.request_input import InputReader
 from objstore.api.respond import Send, StreamAborted
 from objstore.api.responder import AuthorizedEvents, Responder
+from objstore.model.buckets.warehouse import is_warehouse
 from objstore.model.errors import (
     AccessDenied,
     BadRequestError,
@@ -48,22 +49,27 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
-from objstore.model.warehouse import is_warehouse
 from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.policy.source_ip import peer_of
 from objstore.policy.tenants import tenant_of
-from objstore.s3.acl import without_canned_acl
-from objstore.s3.auth_context import AuthorizationContext, Signed
-from objstore.s3.copy_source import SNAPSHOT_VERSION
-from objstore.s3.leading_slashes import without_leading_slashes
+from objstore.s3.authorization.acl import without_canned_acl
+from objstore.s3.authorization.auth_context import AuthorizationContext, Signed
+from objstore.s3.extensions.snapshots import (
+    SNAPSHOT_HEADERS,
+    snapshot_to_read,
+    with_snapshot_headers,
+)
 from objstore.s3.minio_dialect import Dialect
 from objstore.s3.minio_extensions import refuse_headers
-from objstore.s3.misdirected import buckets_in_doubt, in_doubt, missing_bucket
+from objstore.s3.objects.copy_source import SNAPSHOT_VERSION
+from objstore.s3.objects.leading_slashes import without_leading_slashes
 from objstore.s3.operation import Access, BodyKind, Encoder, Operation, Scope
 from objstore.s3.reply import HeaderPairs
 from objstore.s3.request import RawRequest, S3Request
-from objstore.s3.resolve import resolve
+from objstore.s3.routing.misdirected import buckets_in_doubt, in_doubt, missing_bucket
+from objstore.s3.routing.resolve import resolve
+from objstore.s3.routing.target import parse_target
 from objstore.s3.signature import (
     Anonymous,
     Authenticated,
@@ -74,11 +80,9 @@ from objstore.s3.signature import (
     is_presigned,
     with_signed_headers,
 )
-from objstore.s3.snapshots import SNAPSHOT_HEADERS, snapshot_to_read, with_snapshot_headers
-from objstore.s3.target import parse_target
 from objstore.scheduling.ticket import Scheduler
-from objstore.service.listeners import EventStream
-from objstore.service.permits import FindEncryption, FindVersion, Permits
+from objstore.service.access.permits import FindEncryption, FindVersion, Permits
+from objstore.service.events.listeners import EventStream
 from objstore.service.ports import Call
 
 __all__ = ["CALLER", "Endpoint", "Handler", "Pipeline"]

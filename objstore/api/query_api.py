@@ -16,11 +16,11 @@ from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
 from objstore.api.respond import Send, send_reply
 from objstore.iam.actions import UNSIGNED, UnknownAction
+from objstore.iam.authorization.permission import require
 from objstore.iam.call import Handler, IamCall, Origin
-from objstore.iam.directory import Directory
 from objstore.iam.errors import QueryRefusal
 from objstore.iam.parameters import Parameters
-from objstore.iam.permission import require
+from objstore.iam.state.directory import Directory
 from objstore.model.errors import (
     ClientDisconnected,
     Draining,
@@ -34,7 +34,7 @@ from objstore.s3.errors import error_code
 from objstore.s3.minio_extensions import refuse_sts
 from objstore.s3.reply import Reply
 from objstore.s3.signature import Authenticator, RegionPolicy, SignedParts, SigningKeyCache
-from objstore.s3.xml import escape_text
+from objstore.s3.syntax.xml import escape_text
 
 __all__ = ["QueryApi", "is_query_request", "read_body", "refusal", "result"]
 

@@ -16,9 +16,8 @@ from objstore.model.errors import (
     UnexpectedContent,
 )
 from objstore.model.limits import PART_BYTES_MAX
-from objstore.s3 import xml
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
-from objstore.s3.checksums import expected_checksums, require_digest
+from objstore.s3.objects.checksums import expected_checksums, require_digest
 from objstore.s3.operation import BodyKind, Operation
 from objstore.s3.request import S3Request
 from objstore.s3.signature import (
@@ -26,6 +25,7 @@ from objstore.s3.signature import (
     Authenticated,
     PayloadMode,
 )
+from objstore.s3.syntax import xml
 from objstore.scheduling.costs import PARSED_BYTE_S
 from objstore.scheduling.ticket import CURRENT
 

@@ -18,21 +18,21 @@ from objstore.model.errors import (
     ObjstoreError,
 )
 from objstore.model.objects import BucketRecord
-from objstore.s3.auth_context import AuthorizationContext
+from objstore.s3.authorization.auth_context import AuthorizationContext
 from objstore.s3.control import is_control, wrapped
 from objstore.s3.cors import shared_headers
 from objstore.s3.errors import error_code, error_reply
 from objstore.s3.minio_extensions import blamed_on_extension
-from objstore.s3.misdirected import (
-    explained,
-    for_browser,
-)
 from objstore.s3.operation import Access, Encoder
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import S3Request
+from objstore.s3.routing.misdirected import (
+    explained,
+    for_browser,
+)
 from objstore.scheduling.ticket import CURRENT
-from objstore.service.listeners import EventStream
-from objstore.service.objects import ObjectStream
+from objstore.service.events.listeners import EventStream
+from objstore.service.objects.operations import ObjectStream
 
 __all__ = ["AuthorizedEvents", "Responder"]
 

@@ -16,17 +16,17 @@ from objstore.api.body import Receive
 from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
 from objstore.api.respond import Send, send_reply
+from objstore.iam.authorization.denials import ActionDenial
+from objstore.iam.authorization.permission import question_of
+from objstore.iam.authorization.resources import ANY_RESOURCE
 from objstore.iam.call import IamCall, Origin
-from objstore.iam.denials import ActionDenial
 from objstore.iam.parameters import Parameters
-from objstore.iam.permission import question_of
-from objstore.iam.records import account_named
-from objstore.iam.resources import ANY_RESOURCE
+from objstore.iam.state.records import account_named
 from objstore.model import errors
 from objstore.model.instant import MS_PER_SECOND
 from objstore.policy.decision import decide
 from objstore.s3.errors import error_reply
-from objstore.service.identities import ROOT
+from objstore.service.access.identities import ROOT
 
 __all__ = ["ScrapeGate", "verify_token"]
 

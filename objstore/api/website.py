@@ -18,6 +18,7 @@ from objstore.api.edge import Edge
 from objstore.api.exchange import Exchange
 from objstore.api.pipeline import Pipeline
 from objstore.api.respond import Send
+from objstore.model.buckets.website import WebsiteConfiguration
 from objstore.model.errors import (
     AccessDenied,
     InvalidRange,
@@ -32,13 +33,12 @@ from objstore.model.errors import (
 )
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
-from objstore.model.website import WebsiteConfiguration
 from objstore.s3.errors import error_code
 from objstore.s3.operation import Encoder, Operation
-from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import RawRequest, S3Request
-from objstore.s3.target import parse_target
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
+from objstore.s3.routing.target import parse_target
 from objstore.s3.website import (
     error_page,
     folder_redirect,
@@ -46,7 +46,7 @@ from objstore.s3.website import (
     rule_redirect,
     website_bucket,
 )
-from objstore.service.objects import ObjectStream
+from objstore.service.objects.operations import ObjectStream
 
 __all__ = ["Websites"]
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from objstore.bucket_replication.transfer import Item
-from objstore.model.bucket_replication import Replication
+from objstore.model.buckets.replication import Replication
 from objstore.model.merge import NO_ORIGIN
 from objstore.model.objects import BucketRecord
 from objstore.outbound.errors import OutboundError
 from objstore.policy.grant import RuleGrant
-from objstore.s3.access import is_unrestricted
-from objstore.s3.auth_context import AuthorizationContext
+from objstore.s3.authorization.access import is_unrestricted
+from objstore.s3.authorization.auth_context import AuthorizationContext
 from objstore.s3.configurations.bucket_replication import SavedReplication
-from objstore.service.grants import Grants, missing_read_permission
+from objstore.service.targets.grants import Grants, missing_read_permission
 
 __all__ = ["withhold"]
 

@@ -21,8 +21,8 @@ from objstore.model.names import NULL_VERSION
 from objstore.model.objects import ObjectVersion
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Query
-from objstore.s3.dates import parse_http_date
-from objstore.s3.encryption import SSE_HEADER
+from objstore.s3.objects.encryption import SSE_HEADER
+from objstore.s3.syntax.dates import parse_http_date
 
 __all__ = ["OTHER_CONTENT", "Comparison", "Differences", "Kind", "StoreKind"]
 

@@ -8,23 +8,23 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
 from objstore.cluster.feature_level import FeatureGate
-from objstore.jobs.change_consumer import ChangeConsumer, ChangeHandler
+from objstore.jobs.events.change_consumer import ChangeConsumer, ChangeHandler
 from objstore.jobs.job import JobStatus
 from objstore.metadata.catalog import Catalog
-from objstore.model.bucket_replication import CONSUMER_KIND, progress_of
+from objstore.model.buckets.replication import CONSUMER_KIND, progress_of
 from objstore.model.changes import Cursor
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord
 from objstore.observability.metrics import Gauge
 from objstore.replication.store import DataStore
 from objstore.s3.configurations.bucket_replication import REPLICATION
-from objstore.s3.merge_batch import BATCH_ENTRIES_MAX
-from objstore.service.configurations import ConfigurationService
-from objstore.service.encryption import DataKeys
-from objstore.service.grants import Grants
+from objstore.s3.objects.merge_batch import BATCH_ENTRIES_MAX
+from objstore.service.configurations.operations import ConfigurationService
+from objstore.service.object_data.encryption import DataKeys
+from objstore.service.object_data.reading import ObjectReader
 from objstore.service.ports import Ids
-from objstore.service.reading import ObjectReader
-from objstore.service.targets import TargetRegistry
+from objstore.service.targets.grants import Grants
+from objstore.service.targets.registry import TargetRegistry
 
 if TYPE_CHECKING:
     from objstore.bucket_replication.delivery import DeliveryParts

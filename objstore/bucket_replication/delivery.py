@@ -19,13 +19,13 @@ from objstore.bucket_replication.failures import RETRY_MS_MAX
 from objstore.bucket_replication.key_queues import KeyQueues
 from objstore.bucket_replication.sender import SENT_CAUSES, Sender, SenderParts, Work
 from objstore.bucket_replication.warehouse import WarehouseOrder
-from objstore.jobs.change_consumer import ChangeBatch, ChangeGap, ChangeHandler
-from objstore.model.bucket_replication import Replication, Scan, progress_of
+from objstore.jobs.events.change_consumer import ChangeBatch, ChangeGap, ChangeHandler
+from objstore.model.buckets.replication import Replication, Scan, progress_of
 from objstore.model.changes import Cause, Cursor
 from objstore.model.instant import MS_PER_SECOND
 from objstore.model.restore_window import RESERVED
 from objstore.s3.configurations.bucket_replication import REPLICATION
-from objstore.service.configurations import ConfigurationService
+from objstore.service.configurations.operations import ConfigurationService
 
 __all__ = ["Delivery", "DeliveryParts"]
 

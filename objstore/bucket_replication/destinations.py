@@ -18,7 +18,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint
-from objstore.service.targets import TargetRegistry, serves
+from objstore.service.targets.registry import TargetRegistry, serves
 
 __all__ = ["Destinations"]
 

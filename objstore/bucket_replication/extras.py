@@ -11,8 +11,8 @@ from typing import Final
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.fallbacks import Extra
 from objstore.outbound.rejections import is_unsupported
-from objstore.s3.encryption import SSE_HEADER
-from objstore.s3.object_lock import LEGAL_HOLD_HEADER, MODE_HEADER, UNTIL_HEADER
+from objstore.s3.objects.encryption import SSE_HEADER
+from objstore.s3.objects.object_lock import LEGAL_HOLD_HEADER, MODE_HEADER, UNTIL_HEADER
 
 __all__ = [
     "CLASS_HEADER",

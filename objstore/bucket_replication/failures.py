@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from objstore.model.bucket_replication import Failure, Progress
+from objstore.model.buckets.replication import Failure, Progress
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, VersionId
 

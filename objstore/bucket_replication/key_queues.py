@@ -17,10 +17,10 @@ from typing import Final
 
 from objstore.bucket_replication.sender import Sender, Work
 from objstore.bucket_replication.writer import is_outage
-from objstore.model.bucket_replication import is_small
+from objstore.model.buckets.replication import is_small
 from objstore.model.names import ObjectKey
 from objstore.outbound.errors import OutboundError
-from objstore.tasks import TaskScope
+from objstore.runtime.tasks import TaskScope
 
 __all__ = ["KeyQueues", "new_slots"]
 

@@ -12,8 +12,8 @@ from objstore.outbound.errors import OutboundError
 from objstore.outbound.fallbacks import Extra, Omitted
 from objstore.outbound.rejections import is_denied, is_unsupported
 from objstore.outbound.s3 import S3Client
-from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
-from objstore.s3.object_lock import MODE_HEADER
+from objstore.s3.objects.encryption import ALGORITHMS, SSE_HEADER
+from objstore.s3.objects.object_lock import MODE_HEADER
 
 __all__ = ["Negotiation"]
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from objstore.model.checksum import Checksum
+from objstore.model.checksums.algorithms import Checksum
 from objstore.model.limits import GIB, MIB, PARTS_MAX
 
 __all__ = ["Span", "equal_spans", "is_portable", "renumbered"]

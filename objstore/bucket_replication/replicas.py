@@ -17,7 +17,7 @@ from objstore.bucket_replication.transfer import (
     Uploader,
     metadata_headers,
 )
-from objstore.model.digests import encode_digest
+from objstore.model.checksums.digests import encode_digest
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import NULL_VERSION
 from objstore.model.object_lock import ObjectLock
@@ -25,12 +25,12 @@ from objstore.model.objects import ObjectVersion
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.rejections import is_unsupported
 from objstore.outbound.s3 import Query
-from objstore.s3.dates import parse_http_date
-from objstore.s3.encryption import SSE_HEADER
-from objstore.s3.metadata import comparable_text
-from objstore.s3.object_lock import LEGAL_HOLD_HEADER, MODE_HEADER, UNTIL_HEADER, parse_date
-from objstore.s3.xml import Element
-from objstore.service.encryption import shown_checksum
+from objstore.s3.objects.encryption import SSE_HEADER
+from objstore.s3.objects.metadata import comparable_text
+from objstore.s3.objects.object_lock import LEGAL_HOLD_HEADER, MODE_HEADER, UNTIL_HEADER, parse_date
+from objstore.s3.syntax.dates import parse_http_date
+from objstore.s3.syntax.xml import Element
+from objstore.service.object_data.encryption import shown_checksum
 
 __all__ = [
     "Headers",

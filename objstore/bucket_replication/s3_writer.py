@@ -37,7 +37,7 @@ from objstore.bucket_replication.transfer import (
     object_headers,
 )
 from objstore.bucket_replication.writer import BUCKET_DENIED, Writer, is_outage, probe_bucket
-from objstore.model.bucket_replication import is_small
+from objstore.model.buckets.replication import is_small
 from objstore.model.instant import MS_PER_SECOND, Clock
 from objstore.model.merge import NO_ORIGIN
 from objstore.model.object_lock import ObjectLock, Retention
@@ -46,10 +46,9 @@ from objstore.outbound.errors import OutboundError
 from objstore.outbound.rejections import is_denied, is_final
 from objstore.outbound.s3 import Query, content_md5
 from objstore.outbound.s3_response import Response
-from objstore.s3 import xml
-from objstore.s3.encryption import SSE_HEADER
-from objstore.s3.merge import STATUS_HEADER
-from objstore.s3.object_lock import (
+from objstore.s3.objects.encryption import SSE_HEADER
+from objstore.s3.objects.merge import STATUS_HEADER
+from objstore.s3.objects.object_lock import (
     BYPASS_HEADER,
     LEGAL_HOLD_HEADER,
     MODE_HEADER,
@@ -59,6 +58,7 @@ from objstore.s3.object_lock import (
     parse_date,
     status_text,
 )
+from objstore.s3.syntax import xml
 
 __all__ = ["MinioWriter", "S3Writer"]
 

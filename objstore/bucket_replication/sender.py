@@ -29,7 +29,8 @@ from objstore.bucket_replication.transfer import Item
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import MarkDeletions, MarkReplication
-from objstore.model.bucket_replication import Progress, Replication, Scan, bare_version
+from objstore.model.buckets.replication import Progress, Replication, Scan, bare_version
+from objstore.model.buckets.warehouse import ICEBERG_CATALOG_KEY
 from objstore.model.changes import Cause, Change
 from objstore.model.errors import Corrupt, ObjstoreError
 from objstore.model.features import REPLICATION_TRACKING
@@ -38,10 +39,9 @@ from objstore.model.merge import NO_ORIGIN, Origin
 from objstore.model.names import PartitionId
 from objstore.model.object_lock import is_protected
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY
 from objstore.outbound.errors import OutboundError
-from objstore.service.grants import Grants
 from objstore.service.ports import Ids
+from objstore.service.targets.grants import Grants
 
 __all__ = ["SENT_CAUSES", "Sender", "SenderParts", "Work"]
 

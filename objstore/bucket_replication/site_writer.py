@@ -9,22 +9,22 @@ from msgspec.structs import replace
 
 from objstore.bucket_replication.transfer import Item, object_headers
 from objstore.bucket_replication.writer import Writer, is_outage
-from objstore.model.bucket_replication import is_small
-from objstore.model.checksum import Checksum, ChecksumType
+from objstore.model.buckets.replication import is_small
+from objstore.model.buckets.warehouse import FOLLOWS, REPLICA_OF, stamp_of
+from objstore.model.checksums.algorithms import Checksum, ChecksumType
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
 from objstore.model.object_lock import ObjectLock, Retention, RetentionMode
 from objstore.model.objects import ObjectVersion
-from objstore.model.warehouse import FOLLOWS, REPLICA_OF, stamp_of
 from objstore.outbound.errors import OutboundError
-from objstore.s3.merge import merge_headers
-from objstore.s3.merge_batch import (
+from objstore.s3.objects.merge import merge_headers
+from objstore.s3.objects.merge_batch import (
     EntryKind,
     MergeEntry,
 )
-from objstore.s3.metadata import literal_words
-from objstore.service.encryption import shown_checksum
+from objstore.s3.objects.metadata import literal_words
+from objstore.service.object_data.encryption import shown_checksum
 
 __all__ = ["SiteWriter"]
 

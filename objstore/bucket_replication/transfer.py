@@ -17,9 +17,9 @@ from objstore.bucket_replication import extras
 from objstore.bucket_replication.part_layout import Span
 from objstore.encryption.cipher import DataKey
 from objstore.metadata.catalog import Catalog
-from objstore.model.bucket_replication import ReplicationRule
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.digests import encode_digest
+from objstore.model.buckets.replication import ReplicationRule
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.digests import encode_digest
 from objstore.model.encryption import EncryptionMode
 from objstore.model.errors import BadRequestError, UnreadableData
 from objstore.model.limits import PARTS_MAX
@@ -29,13 +29,13 @@ from objstore.model.objects import BucketRecord, ObjectVersion, Part
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.fallbacks import Extra, Omitted
 from objstore.outbound.s3 import Body, Query, S3Client, Stream, content_md5
-from objstore.s3 import xml
-from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
-from objstore.s3.metadata import DEFAULT_CONTENT_TYPE, encode_words
-from objstore.s3.object_lock import lock_headers
-from objstore.s3.storage_class import STANDARD
-from objstore.service.encryption import DataKeys, shown_checksum, shown_part
-from objstore.service.reading import ObjectReader
+from objstore.s3.objects.encryption import ALGORITHMS, SSE_HEADER
+from objstore.s3.objects.metadata import DEFAULT_CONTENT_TYPE, encode_words
+from objstore.s3.objects.object_lock import lock_headers
+from objstore.s3.objects.storage_class import STANDARD
+from objstore.s3.syntax import xml
+from objstore.service.object_data.encryption import DataKeys, shown_checksum, shown_part
+from objstore.service.object_data.reading import ObjectReader
 
 __all__ = [
     "SMALL_BYTES_MAX",

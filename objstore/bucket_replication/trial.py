@@ -20,9 +20,9 @@ from objstore.outbound.errors import OutboundError
 from objstore.outbound.fallbacks import Extra
 from objstore.outbound.rejections import is_denied
 from objstore.outbound.s3 import S3Client, content_md5
-from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
-from objstore.s3.merge import merge_headers
-from objstore.s3.object_lock import LEGAL_HOLD_HEADER, MODE_HEADER, UNTIL_HEADER, date_text
+from objstore.s3.objects.encryption import ALGORITHMS, SSE_HEADER
+from objstore.s3.objects.merge import merge_headers
+from objstore.s3.objects.object_lock import LEGAL_HOLD_HEADER, MODE_HEADER, UNTIL_HEADER, date_text
 
 __all__ = ["Plan", "Trial"]
 

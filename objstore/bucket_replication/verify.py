@@ -16,14 +16,14 @@ from msgspec import Meta, Struct
 from objstore.bucket_replication.comparison import OTHER_CONTENT, Comparison, Differences, Kind
 from objstore.bucket_replication.replicas import Markers, minio_version_id
 from objstore.bucket_replication.writer import is_outage, probe_bucket
-from objstore.model.bucket_replication import Replication
+from objstore.model.buckets.replication import Replication
+from objstore.model.buckets.warehouse import is_reserved
 from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import ObjectKey, VersionId, is_version_id, shared_prefix
 from objstore.model.objects import ObjectVersion
-from objstore.model.warehouse import is_reserved
 from objstore.outbound.errors import OutboundError
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 
 __all__ = ["Position", "ReplicaDifference", "Selection", "Verification", "VerificationStep"]
 

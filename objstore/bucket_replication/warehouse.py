@@ -24,22 +24,22 @@ from objstore.bucket_replication.sender import Sender, Work
 from objstore.bucket_replication.site_writer import SiteWriter
 from objstore.bucket_replication.transfer import Item
 from objstore.metadata.partitioning import partition_of
-from objstore.model.bucket_replication import (
+from objstore.model.buckets.replication import (
     Progress,
     Scan,
     bare_version,
     consumer_name,
     progress_of,
 )
+from objstore.model.buckets.warehouse import ICEBERG_CATALOG_KEY, base_of, is_warehouse, stamp_of
 from objstore.model.changes import FROM_END, Cause, Change, LogPage
 from objstore.model.errors import Corrupt
 from objstore.model.names import VersionId
 from objstore.model.objects import ObjectVersion
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY, base_of, is_warehouse, stamp_of
 from objstore.outbound.errors import OutboundError
 from objstore.s3.configurations.bucket_replication import REPLICATION
-from objstore.s3.merge_batch import BATCH_ENTRIES_MAX
-from objstore.service.change_log import log_ends
+from objstore.s3.objects.merge_batch import BATCH_ENTRIES_MAX
+from objstore.service.events.change_log import log_ends
 
 __all__ = ["WarehouseOrder"]
 

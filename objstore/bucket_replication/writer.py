@@ -9,12 +9,12 @@ from contextlib import nullcontext
 from typing import Final
 
 from objstore.bucket_replication.transfer import Item, Uploader
-from objstore.model.bucket_replication import is_small
+from objstore.model.buckets.replication import is_small
 from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.rejections import ACCOUNT_CODES, is_denied, is_unsupported
 from objstore.outbound.s3 import S3Client
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 
 __all__ = ["BUCKET_DENIED", "Writer", "is_outage", "probe_bucket"]
 

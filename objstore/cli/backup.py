@@ -27,14 +27,14 @@ from objstore.cli.options import DIRECTORY, VOLUME, WatchedDirectory, expand_ran
 from objstore.cli.output import json_result, show_progress, with_store
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
-from objstore.model.backup_result import BackupResult
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.plural import counted
+from objstore.model.reports.backup_result import BackupResult
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
-    from objstore.integrity.backup.folder import Backup
-    from objstore.integrity.backup.manifest import BackupManifest
+    from objstore.backup.creating.folder import Backup
+    from objstore.backup.manifest import BackupManifest
 
 __all__ = ["backup"]
 
@@ -178,8 +178,8 @@ def backup(  # noqa: PLR0913 - one for each option
     is_json: bool,
     **given: str | None,
 ) -> int:
+    from objstore.backup.creating.folder import Request  # noqa: PLC0415 - likewise
     from objstore.cli.backup_stores import ClusterStore, StandaloneStore, prepare_process  # noqa: PLC0415 - keeps --help fast
-    from objstore.integrity.backup.folder import Request  # noqa: PLC0415 - likewise
 
     if (dirs or catalog_dirs) and (config or any(given.values())):
         raise click.UsageError(
@@ -345,8 +345,8 @@ def _cause_of(error: StartupError | OSError) -> str:
 
 def _after_trial(made: Backup, scratch: Path, keep: int, line: ProgressLine) -> Backup:
     """Restore a new backup, and apply `keep` only if that finds no problem."""
-    from objstore.integrity.backup.folder import clean_up  # noqa: PLC0415 - see the module docstring
-    from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - likewise
+    from objstore.backup.creating.folder import clean_up  # noqa: PLC0415 - see the module docstring
+    from objstore.backup.restoring.restore import restore_backup  # noqa: PLC0415 - likewise
 
     try:
         with tempfile.TemporaryDirectory(dir=scratch, ignore_cleanup_errors=True) as folder:

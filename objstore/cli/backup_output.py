@@ -14,10 +14,10 @@ import click
 from objstore.cli.healing import duration_text
 from objstore.cli.output import show_progress, with_store
 from objstore.config.text import printable
-from objstore.machine.filesystems import zfs_pool
+from objstore.operating_system.machine.filesystems import zfs_pool
 
 if TYPE_CHECKING:
-    from objstore.integrity.backup.manifest import BackupManifest
+    from objstore.backup.manifest import BackupManifest
 
 __all__ = [
     "ProgressLine",
@@ -115,7 +115,7 @@ def describe_contents(manifest: BackupManifest) -> None:
 
 
 def describe_keys(dirs: Sequence[Path]) -> None:
-    from objstore.integrity.backup.master_keys import master_key_notes  # noqa: PLC0415 - keeps --help fast
+    from objstore.backup.master_keys import master_key_notes  # noqa: PLC0415 - keeps --help fast
 
     for note in master_key_notes(dirs):
         click.echo(note)

@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Backup, Request
 from objstore.cli.backup_output import filesystem_of
 from objstore.cli.directories import reach_store
-from objstore.clock import SystemClock
 from objstore.config.settings import LogSettings
-from objstore.drives.last_backup import write_last_backup
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Backup, Request
-from objstore.model.backup_result import BackupResult
+from objstore.drive_management.last_backup import write_last_backup
+from objstore.model.reports.backup_result import BackupResult
 from objstore.observability.logs import configure_logs
+from objstore.operating_system.clock import SystemClock
+from objstore.operating_system.hung_directories import responding
 from objstore.server.process.allocator import share_one_heap
-from objstore.survey import responding
 
 if TYPE_CHECKING:
     from objstore.cli.cluster.backup_source import RemoteCluster
@@ -75,8 +75,8 @@ class ClusterStore:
 
     def save(self, request: Request) -> Backup:
         """Raises `StartupError`."""
+        from objstore.backup.creating.cluster import create_cluster_backup  # noqa: PLC0415 - likewise
         from objstore.cli.cluster.backup_source import find_cluster  # noqa: PLC0415 - 12 MB that a standalone store does not need
-        from objstore.integrity.backup.cluster import create_cluster_backup  # noqa: PLC0415 - likewise
 
         self._nodes = find_cluster(self._given, os.environ, self._config)
         return create_cluster_backup(self._nodes, request)

@@ -14,8 +14,8 @@ from objstore.config.quantities import parse_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
-    from objstore.membership.health.planner import Choice
-    from objstore.model.fault_tolerance import LossLimits
+    from objstore.health.planner import Choice
+    from objstore.model.reports.fault_tolerance import LossLimits
 
 __all__ = ["capacity", "parse_node"]
 
@@ -82,7 +82,7 @@ def capacity(
 ) -> None:
     import msgspec  # noqa: PLC0415 - `--help` does not need it
 
-    from objstore.membership.health.planner import PlannedNode, plan_capacity  # noqa: PLC0415 - the same
+    from objstore.health.planner import PlannedNode, plan_capacity  # noqa: PLC0415 - the same
     from objstore.placement import ONE_ZONE  # noqa: PLC0415 - the same
 
     if drive_size is None and (nodes or drives or not listed):

@@ -9,9 +9,9 @@ from typing import Final
 
 import click
 
-from objstore import machine
 from objstore.config.text import printable
 from objstore.model.startup import EXIT_STARTUP_ERROR
+from objstore.operating_system import machine
 
 __all__ = ["confirm", "is_confirmed", "will_ask", "yes_option"]
 

@@ -19,11 +19,12 @@ from typing import Final
 
 import click
 
-from objstore import machine, timeouts
 from objstore.config.platforms import refuse_on_windows
 from objstore.config.volumes import STORE_NAME, hung_error, store_directories
 from objstore.model.startup import EXIT_STARTUP_ERROR, StartupError
-from objstore.survey import await_server, guarded, leaving_out
+from objstore.operating_system import machine
+from objstore.operating_system.hung_directories import await_server, guarded, leaving_out
+from objstore.runtime import timeouts
 
 __all__ = ["reach_directories", "reach_store", "watching"]
 
@@ -51,8 +52,8 @@ def reach_directories(
 ) -> Iterator[tuple[Path, ...]]:
     """Yield the data directory of each volume. Raises `StartupError` if a volume hangs.
 
-    With `tolerates_hung`, one responding volume is enough. The others count as hung until the block ends: `objstore.survey.hangs`
-    is true for them, and file operations on them raise `TimeoutError`.
+    With `tolerates_hung`, one responding volume is enough. The others count as hung until the block ends:
+    `objstore.operating_system.hung_directories.hangs` is true for them, and file operations on them raise `TimeoutError`.
     """
     refuse_on_windows("a command on a data directory")
     hung = _find_hung(volumes)
@@ -71,7 +72,7 @@ def reach_store(
     `volumes` may include catalog directories too. Those that neither list has are found through the store marks. Raises
     `StartupError` if there is no data directory.
     """
-    from objstore.drives.catalog_paths import with_catalog_drives  # noqa: PLC0415 - keeps --help fast
+    from objstore.drive_management.startup.catalog_paths import with_catalog_drives  # noqa: PLC0415 - keeps --help fast
 
     with reach_directories([*volumes, *catalog_dirs], tolerates_hung=True) as given:
         data, catalog = with_catalog_drives(given, catalog_dirs)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import pairwise
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["prints_for_eval", "run_guarded"]
 

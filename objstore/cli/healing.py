@@ -8,7 +8,7 @@ from objstore.cli.output import format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
-    from objstore.admin.activity import OtherJob
+    from objstore.admin.store.jobs import OtherJob
     from objstore.jobs.heal_progress import HealProgress
 
 __all__ = ["duration_text", "progress_text", "work_text"]

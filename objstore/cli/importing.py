@@ -27,12 +27,12 @@ from objstore.cli.options import (
 )
 from objstore.cli.output import echo, format_size, json_result, show_progress
 from objstore.cli.rollback_notice import LEVEL_TIMEOUT_S, rollback_notice
-from objstore.clock import SystemClock
 from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
 from objstore.importer.options import ImportOptions, Location, MinioDrives, Secrets
 from objstore.importer.report import Report
 from objstore.model.startup import StartupError
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.credentials import ProviderChain
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.server.process.allocator import keep_freed_memory

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
 
-from objstore import __version__, machine
+from objstore import __version__
 from objstore.cli.errors import print_startup_error
 from objstore.cli.go_flags import leading_options
 from objstore.cli.options import (
@@ -36,11 +36,12 @@ from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Settings, setting_rows
 from objstore.config.volumes import concerns_minio
 from objstore.model.startup import StartupError
+from objstore.operating_system import machine
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from objstore.cli.swap.start import OpenNode
+    from objstore.minio_takeover.start import OpenNode
     from objstore.model.targets import Target
 
 __all__ = [
@@ -160,7 +161,7 @@ _LAZY_COMMANDS: Final = {
     **dict.fromkeys(("apply", "setup"), "admin.setup"),
     "account": "admin.buckets",
     "bench": "bench.command",
-    "cleanup-minio": "swap.cleanup",
+    "cleanup-minio": "cleanup_minio",
     "cluster": "cluster.commands",
     "compression": "admin.compression",
     "import": "importing",
@@ -285,16 +286,16 @@ def run_node(
     """
     from functools import partial  # noqa: PLC0415 - see the module docstring
 
-    from objstore.clock import SystemClock  # noqa: PLC0415
     from objstore.config.platforms import fit_platform  # noqa: PLC0415
     from objstore.observability.logs import startup_errors_logged  # noqa: PLC0415
+    from objstore.operating_system.clock import SystemClock  # noqa: PLC0415
     from objstore.server.node import open_node  # noqa: PLC0415
     from objstore.server.serve import run  # noqa: PLC0415
 
     settings = fit_platform(settings)
     open_here = open_with or partial(open_node, clock=SystemClock())
     if any(settings.storage.import_minio or concerns_minio(one) for one in settings.storage.dirs):
-        from objstore.cli.swap.start import open_imported  # noqa: PLC0415
+        from objstore.minio_takeover.start import open_imported  # noqa: PLC0415
 
         open_here = partial(open_imported, open_here, targets=targets)
     with startup_errors_logged(settings.log):
@@ -323,7 +324,7 @@ def prepare_start(settings: Settings, command: str = "serve") -> None:
     """Open the log and validate the settings. Raises `StartupError`."""
     from objstore.config.validation import check  # noqa: PLC0415 - see the module docstring
     from objstore.observability.logs import configure_logs, startup_errors_logged  # noqa: PLC0415
-    from objstore.survey import log_late_directories  # noqa: PLC0415
+    from objstore.operating_system.hung_directories import log_late_directories  # noqa: PLC0415
 
     for stream in filter(None, (sys.stdout, sys.stderr)):
         machine.append_always(stream)

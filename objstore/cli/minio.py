@@ -10,10 +10,11 @@ from typing import Final
 
 import click
 
-from objstore import __version__, machine
+from objstore import __version__
 from objstore.cli.main import Commands, cli
 from objstore.cli.options import DIRECTORY, json_option
 from objstore.cli.output import echo_response
+from objstore.operating_system import machine
 
 __all__ = ["install_minio", "minio"]
 

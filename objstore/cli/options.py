@@ -13,7 +13,7 @@ import click
 
 from objstore.config.minio.volumes import expand
 from objstore.config.quantities import format_duration, parse_duration
-from objstore.survey import HANGS, reachable
+from objstore.operating_system.hung_directories import HANGS, reachable
 
 __all__ = [
     "DIRECTORY",

@@ -15,10 +15,10 @@ from typing import Final
 
 import click
 
-from objstore import machine
 from objstore.config.text import printable
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
+from objstore.operating_system import machine
 
 __all__ = [
     "echo",

@@ -28,7 +28,7 @@ from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
-    from objstore.integrity.backup.restore_steps import Restored
+    from objstore.backup.restoring.steps import Restored
 
 __all__ = ["restore"]
 
@@ -139,9 +139,9 @@ def restore(  # noqa: PLR0913 - one for each option
     logs_progress: bool,
     is_json: bool,
 ) -> int:
+    from objstore.backup.restoring.restore import restore_backup  # noqa: PLC0415 - likewise
     from objstore.cli.directories import reach_directories  # noqa: PLC0415 - see the module docstring
     from objstore.config.settings import LogSettings  # noqa: PLC0415 - likewise
-    from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - likewise
     from objstore.observability.logs import configure_logs  # noqa: PLC0415 - likewise
 
     if prefix and not buckets:

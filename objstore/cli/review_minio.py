@@ -62,8 +62,8 @@ async def _review(
 ) -> tuple[list[str], list[str], list[str]]:
     """Return the open findings, the acknowledged ones, and what would stop the import."""
     from objstore.cli.server import translate  # noqa: PLC0415 - keeps `--help` fast
-    from objstore.cli.swap import findings, importing, state  # noqa: PLC0415 - see above
-    from objstore.drives.minio_notes import ACKNOWLEDGED  # noqa: PLC0415 - see above
+    from objstore.drive_management.minio_notes import ACKNOWLEDGED  # noqa: PLC0415 - see above
+    from objstore.minio_takeover import findings, importing, state  # noqa: PLC0415 - see above
 
     current, record = state.read_state(directories)
     if current is not state.State.SHARED:

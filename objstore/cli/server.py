@@ -27,13 +27,13 @@ from objstore.config.sources import load_settings, with_volumes
 from objstore.config.volumes import await_volumes, concerns_minio
 from objstore.model.startup import StartupError
 from objstore.model.targets import Target
-from objstore.survey import responding
+from objstore.operating_system.hung_directories import responding
 
 if TYPE_CHECKING:
     from objstore.model.instant import Clock
     from objstore.observability.health import Readiness
     from objstore.server.node import Node
-    from objstore.service.targets import TargetRegistry
+    from objstore.service.targets.registry import TargetRegistry
 
 __all__ = ["Translation", "open_translated", "server", "translate"]
 
@@ -110,7 +110,7 @@ class _Command(click.Command):
 @click.option("--shutdown-timeout", metavar="DURATION", help="Time limit for a graceful shutdown.")
 @click.option("--strip-leading-slashes", is_flag=True, help="Read the key /a as a, as MinIO does.")
 def server(volumes: tuple[str, ...], **options: Any) -> int:
-    from objstore.clock import SystemClock  # noqa: PLC0415 - keeps `--help` fast
+    from objstore.operating_system.clock import SystemClock  # noqa: PLC0415 - keeps `--help` fast
 
     translation = translate(volumes, options | {"is_server": True}, os.environ)
     prepare_start(translation.settings, "server")
@@ -139,8 +139,8 @@ def translate(
     directories = translation.settings.storage.dirs
     if not any(map(concerns_minio, directories)):
         return translation
-    from objstore.cli.swap.settings import carried_settings  # noqa: PLC0415 - for imported stores only
     from objstore.config.validation import check  # noqa: PLC0415
+    from objstore.minio_takeover.settings import carried_settings  # noqa: PLC0415 - for imported stores only
 
     if not (stored := carried_settings(responding(directories))):
         return translation
@@ -215,7 +215,7 @@ def _with_parity(
     """Apply `MINIO_STORAGE_CLASS_*`. The standard class stays ignored if objstore's own settings decide the layout."""
     if not any(name.startswith("MINIO_STORAGE_CLASS_") for name in variables.names()):
         return settings, []
-    from objstore.cli import storage_classes  # noqa: PLC0415 - keeps `--help` fast
+    from objstore.minio_takeover import storage_classes  # noqa: PLC0415 - keeps `--help` fast
 
     storage, reduced = settings.storage, variables.text(storage_classes.REDUCED)
     notices = [storage_classes.reduced_notice(reduced)] if reduced else []
@@ -248,7 +248,7 @@ def _place(
 ) -> tuple[tuple[Path, ...], dict[str, Any]]:
     """Return this node's directories, and the cluster settings if the URLs name several nodes."""
     from objstore.config.minio.cluster import find_local_node  # noqa: PLC0415 - for clusters only
-    from objstore.membership.local.drives import secret_file  # noqa: PLC0415
+    from objstore.node_management.local.drives import secret_file  # noqa: PLC0415
 
     def on_wait(hosts: Sequence[str]) -> None:
         click.echo(f"Waiting for DNS to find this node among {', '.join(hosts)}", err=True)

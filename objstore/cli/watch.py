@@ -12,12 +12,12 @@ from urllib.parse import quote
 
 import click
 
-from objstore import machine
 from objstore.cli.admin import api
 from objstore.cli.admin.command import admin_command
 from objstore.cli.errors import RequestError
 from objstore.cli.options import RespondingPath
 from objstore.cli.output import echo, echo_json, echo_row, format_size
+from objstore.operating_system import machine
 
 __all__ = ["watch"]
 

@@ -22,7 +22,7 @@ from objstore.model.trusted_time import BootClock
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
-from objstore.tasks import gather, until_tick
+from objstore.runtime.tasks import gather, until_tick
 
 __all__ = ["CLOCK_WORD", "ClusterTime", "CorrectedClock", "MachineClock"]
 

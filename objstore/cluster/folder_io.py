@@ -15,9 +15,9 @@ from threading import Lock
 from time import monotonic
 from typing import Final, TypeVar
 
-from objstore import timeouts
-from objstore.machine import ThreadPool
-from objstore.survey import HANGS, hangs
+from objstore.operating_system.hung_directories import HANGS, hangs
+from objstore.operating_system.machine import ThreadPool
+from objstore.runtime import timeouts
 
 __all__ = ["in_folder"]
 

@@ -42,7 +42,7 @@ NEW: Final = "new"
 """Value of `NodeRecord.out`: the node receives no data until an operator runs `cluster add`.
 
 A node gets this value if it joins a cluster that already has a bucket and enough storage nodes, unless it replaces another node.
-A node that joins a smaller cluster has it until its etcd has been tested (`objstore.membership.control.admission`).
+A node that joins a smaller cluster has it until its etcd has been tested (`objstore.etcd.admission`).
 """
 DRAINED: Final = "drained"
 """Value of `NodeRecord.out`: an operator has asked to move all data off the node."""

@@ -15,11 +15,11 @@ from typing import Final, TypeAlias
 
 import xxhash
 
-from objstore.lazy_imports import HAS_ZSTD, cramjam, zstd
-from objstore.model.digests import Buffer
+from objstore.model.checksums.digests import Buffer
 from objstore.model.errors import UnreadableData
 from objstore.model.limits import GIB, KIB, MIB
 from objstore.model.stored_form import Compression
+from objstore.runtime.lazy_imports import HAS_ZSTD, cramjam, zstd
 
 __all__ = [
     "FRAME_BYTES",

@@ -22,13 +22,13 @@ from objstore.compression.frames import (
     compress_frame,
     is_promising,
 )
-from objstore.machine import ThreadPool, lower_thread_priority
-from objstore.model.digests import Buffer
+from objstore.model.checksums.digests import Buffer
 from objstore.model.errors import UnreadableData
+from objstore.operating_system.machine import ThreadPool, lower_thread_priority
+from objstore.runtime.threads import ThreadCall
 from objstore.scheduling.costs import COMPRESSED_BYTE_S, DECOMPRESSED_BYTE_S, SMALL_BYTES_MAX
 from objstore.scheduling.ticket import CURRENT
 from objstore.storage.aligned import BUFFERS
-from objstore.threads import ThreadCall
 
 __all__ = ["WORKING_BYTES", "CompressingReader", "decompressed"]
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from objstore.config.settings import ListenSettings
-from objstore.s3.hosts import HostNames
+from objstore.s3.routing.hosts import HostNames
 
 __all__ = ["ANY_HOST", "Address", "host_names", "parse_address", "parse_network"]
 

@@ -6,19 +6,70 @@ etcd://user:password@etcd.example.org/?prefix=store-1/&ca=/etc/etcd/ca.pem&cert=
 
 from __future__ import annotations
 
+import ssl
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from objstore.cluster.etcd.server_pool import EtcdSettings, EtcdTls, parse_endpoint
+from objstore.outbound.http import Endpoint
 
-__all__ = ["KEY_PREFIX", "OWN_ETCD", "WATCH_PROBE_S", "parse_control"]
+__all__ = [
+    "KEY_PREFIX",
+    "OWN_ETCD",
+    "WATCH_PROBE_S",
+    "EtcdSettings",
+    "EtcdTls",
+    "parse_control",
+    "parse_endpoint",
+]
 
 OWN_ETCD: Final = "own"
 KEY_PREFIX: Final = "objstore/"
 WATCH_PROBE_S: Final = 2.0
 """A node whose server hangs hears of changes again after about twice this."""
 _OPTIONS: Final = ("prefix", "ca", "cert", "key")
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdTls:
+    """The etcd client's PEM files. `cert` and `key` are needed only if the servers require client authentication."""
+
+    authority: Path
+    cert: Path | None = None
+    key: Path | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdSettings:
+    """The endpoints, credentials and timeouts of an etcd client."""
+
+    endpoints: Sequence[str]
+    """The URLs of all etcd members, such as `https://host:2379`. The list may change while in use, but must not become empty."""
+    key_prefix: str
+    """A printable ASCII prefix for all keys, such as `objstore/<cluster id>/`, so that several clusters can share an etcd."""
+    user: str = ""
+    password: str = field(default="", repr=False)
+    tls: EtcdTls | ssl.SSLContext | None = None
+    attempt_s: float = 2.0
+    """The timeout in seconds for connecting to one etcd server, and for one read before it is retried on the next server."""
+    call_s: float = 6.0
+    """The total timeout in seconds of one etcd request, including its retries on other servers."""
+    watch_probe_s: float = 10.0
+    """After this many seconds without events, a watch checks that its etcd server still has a quorum."""
+    watch_retry_s: float = 30.0
+    """A watch raises `Unavailable` if it cannot reconnect to any etcd server for this many seconds."""
+    connections_max: int = 16
+    """The maximum number of concurrent etcd requests, not counting watches. Further requests queue until their timeout."""
+
+
+def parse_endpoint(url: str) -> Endpoint:
+    """Parse an etcd URL, `http://host:port` or `https://host:port`. Raises `ValueError` for anything else."""
+    parts = urlsplit(url)
+    if parts.scheme not in {"http", "https"} or not parts.hostname or parts.path not in {"", "/"}:
+        raise ValueError(f"not a valid etcd URL: {url}")
+    return Endpoint.of(url, 2379)
 
 
 def parse_control(text: str) -> EtcdSettings | None:

@@ -10,11 +10,16 @@ from ipaddress import ip_address
 from objstore.config.addresses import ANY_HOST, Address, parse_address
 from objstore.config.settings import ClusterSettings, Settings
 
-__all__ = ["cluster_problems", "listed_nodes", "own_node"]
+__all__ = ["cluster_problems", "listed_nodes", "members_count", "own_node"]
 
 _ETCD_PORTS = 2
 _PORT_MAX = 65_535
 _ZONE_CHARACTERS_MAX = 64
+
+
+def members_count(nodes_count: int) -> int:
+    """Return how many etcd members a cluster of this many nodes needs: 1, 3 or 5. An even count adds no fault tolerance."""
+    return next((number for number in (5, 3, 1) if nodes_count >= number), 0)
 
 
 def listed_nodes(cluster: ClusterSettings) -> tuple[str, ...]:
@@ -98,8 +103,6 @@ def _gateway_problems(settings: Settings, own: str, nodes: Sequence[str]) -> Ite
     """Reject a list that would make a node without directories an initial etcd member."""
     if settings.storage.dirs or settings.dev or settings.cluster.control != "own":
         return
-    from objstore.cluster.etcd.initial_members import members_count  # noqa: PLC0415 - for clusters alone
-
     count = members_count(len(nodes))
     if own in nodes[:count]:
         yield (

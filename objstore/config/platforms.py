@@ -12,9 +12,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from objstore import machine
 from objstore.config.settings import Settings
 from objstore.model.startup import StartupError
+from objstore.operating_system import machine
 
 __all__ = ["fit_platform", "platform_notices", "refuse_on_windows"]
 

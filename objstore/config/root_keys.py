@@ -3,8 +3,8 @@
 Each directory that holds the catalog has a copy of the file, with mode 0600. It is written durably, so the pair shown at the
 first startup stays valid until an operator rotates it. Keys in the settings take precedence over the file.
 
-After a rotation, the control store determines the pair (`objstore.iam.root_rotation`), and the files only tell it to the operator
-and to admin commands. `objstore.server.root_keys` keeps them current.
+After a rotation, the control store determines the pair (`objstore.iam.state.root_rotation`), and the files only tell it to the
+operator and to admin commands. `objstore.server.root_keys` keeps them current.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from typing import NamedTuple
 from objstore.config.settings import AccessSettings, Secret
 from objstore.config.text import decode
 from objstore.model.startup import StartupError
+from objstore.operating_system.hung_directories import attempt
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.publish import create_file, replace_file
-from objstore.survey import attempt
 
 __all__ = [
     "ROOT_KEYS_FILE",

@@ -6,9 +6,9 @@ import errno
 import socket
 from typing import Any
 
-from objstore import machine
 from objstore.config.addresses import Address
 from objstore.model.startup import StartupError
+from objstore.operating_system import machine
 
 __all__ = ["BACKLOG", "bind"]
 

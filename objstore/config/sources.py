@@ -18,7 +18,6 @@ from typing import Any
 
 import msgspec
 
-from objstore import timeouts
 from objstore.config.oidc import OidcSettings, provider_problems
 from objstore.config.quantities import parse_duration, parse_size
 from objstore.config.setting_table import Kind, SettingRow
@@ -26,7 +25,8 @@ from objstore.config.settings import Secret, Settings, UserSettings, build_setti
 from objstore.config.text import decode, name_odd_character, plain, unquoted
 from objstore.config.volumes import await_volumes, store_directories
 from objstore.model.startup import StartupError
-from objstore.survey import guarded, reachable
+from objstore.operating_system.hung_directories import guarded, reachable
+from objstore.runtime import timeouts
 
 __all__ = ["first_line", "is_service_link", "load_settings", "with_volumes"]
 

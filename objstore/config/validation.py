@@ -17,20 +17,20 @@ from itertools import islice
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from objstore import machine
 from objstore.config.addresses import host_names, parse_address, parse_network
 from objstore.config.kms import kms_problems
 from objstore.config.ldap import ldap_problems
 from objstore.config.nodes import cluster_problems
 from objstore.config.settings import Secret, Settings, setting_rows, value_of
 from objstore.config.volumes import has_minio_data, volume_of
-from objstore.free_space import space_of
 from objstore.model.names import is_bucket_name
-from objstore.s3.public_policies import ACCESS_LEVELS
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import space_of
+from objstore.operating_system.hung_directories import responding
+from objstore.s3.authorization.public_policies import ACCESS_LEVELS
 from objstore.s3.website import ANY_DOMAIN
 from objstore.storage.layout import IDENTITY_NAME, foreign_directories
 from objstore.storage.system import FAILURES
-from objstore.survey import responding
 
 __all__ = ["ROOT_ACCESS_KEY", "SECRET_KEY_MIN", "check", "root_key_problems", "website_problems"]
 

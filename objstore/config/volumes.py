@@ -14,7 +14,14 @@ from time import sleep
 from typing import Final
 
 from objstore.model.startup import StartupError
-from objstore.survey import HANGS, guarded, hangs, reachable, responding, survey
+from objstore.operating_system.hung_directories import (
+    HANGS,
+    guarded,
+    hangs,
+    reachable,
+    responding,
+    survey,
+)
 
 __all__ = [
     "MINIO_NAME",

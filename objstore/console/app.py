@@ -22,7 +22,7 @@ from objstore.console.s3_route import AsCaller, S3Route
 from objstore.console.session import Sessions
 from objstore.console.zip_route import ZipRoute
 from objstore.s3.signature import is_presigned
-from objstore.s3.xml import escape_text
+from objstore.s3.syntax.xml import escape_text
 
 __all__ = ["console_app"]
 

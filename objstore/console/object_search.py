@@ -20,10 +20,10 @@ from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
-from objstore.s3.dates import iso_date
 from objstore.s3.outputs import ListRow
-from objstore.s3.uris import encode_key
-from objstore.service.listing import scan_objects
+from objstore.s3.syntax.dates import iso_date
+from objstore.s3.syntax.uris import encode_key
+from objstore.service.objects.listing import scan_objects
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["Best", "Found", "FoundObject", "ObjectSearch", "SearchAsked", "folded", "key_contains"]

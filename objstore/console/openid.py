@@ -29,15 +29,15 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.config.oidc import OidcSettings
 from objstore.console.origin_checks import own_hosts, require_own_origin
 from objstore.iam.call import Handler
-from objstore.iam.directory import Directory
 from objstore.iam.errors import Denied
-from objstore.iam.issuer_keys import DISCOVERY, may_ask
-from objstore.iam.records import Entity, Kind, account_id_of
-from objstore.iam.tokens import session_name_for
+from objstore.iam.oidc.issuer_keys import DISCOVERY, may_ask
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.records import Entity, Kind, account_id_of
+from objstore.iam.sts.actions import session_name_for
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
-from objstore.service.identities import NOBODY
+from objstore.service.access.identities import NOBODY
 
 __all__ = ["Exchange", "OpenId", "SecretFor"]
 

@@ -36,8 +36,8 @@ from objstore.model.errors import ExpiredToken, InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.observability import audit
 from objstore.policy.caller import Caller
-from objstore.s3.dates import iso_date
-from objstore.service.identities import NOBODY, Identities
+from objstore.s3.syntax.dates import iso_date
+from objstore.service.access.identities import NOBODY, Identities
 
 __all__ = ["LASTS_MS", "LoginThrottle", "Sessions", "SignedIn"]
 

@@ -17,9 +17,9 @@ from objstore.model.encryption import EncryptionMode
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.s3.uris import encode_key
-from objstore.service.listing import scan_objects
-from objstore.service.permits import FindVersion
+from objstore.s3.syntax.uris import encode_key
+from objstore.service.access.permits import FindVersion
+from objstore.service.objects.listing import scan_objects
 
 __all__ = ["Member", "Omitted", "Selection", "ZipPlan", "ZipPlanner"]
 

@@ -22,8 +22,8 @@ from objstore.console.zip_plan import Member, Selection, ZipPlan, ZipPlanner
 from objstore.console.zip_stream import ZipWriter, zip_bytes
 from objstore.metadata.catalog import Catalog
 from objstore.model.objects import BucketRecord
-from objstore.s3.uris import encode_key
-from objstore.service.permits import FindVersion
+from objstore.s3.syntax.uris import encode_key
+from objstore.service.access.permits import FindVersion
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["ZipRoute"]

@@ -10,8 +10,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from objstore.lazy_imports import aead, crypto_errors, hashes, hkdf
-from objstore.model.digests import Buffer
+from objstore.model.checksums.digests import Buffer
 from objstore.model.encryption import (
     CHUNK_BYTES,
     STORED_CHUNK_BYTES,
@@ -21,6 +20,7 @@ from objstore.model.encryption import (
     WrappedKey,
 )
 from objstore.model.errors import CorruptRecord, UnreadableData
+from objstore.runtime.lazy_imports import aead, crypto_errors, hashes, hkdf
 
 __all__ = [
     "ChunkCipher",

@@ -16,7 +16,6 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from objstore.clock import SystemClock
 from objstore.cluster.control.keys import MASTER_KEYS
 from objstore.cluster.control.store import ControlStore
 from objstore.config.settings import KmsSettings
@@ -32,6 +31,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Clock, Instant
 from objstore.model.key_ids import KEY_NAME_RULE, is_key_name, key_arn, key_name, names_default_key
 from objstore.model.versioned import RecordCodec
+from objstore.operating_system.clock import SystemClock
 
 if TYPE_CHECKING:
     from objstore.encryption.transit import Transit

@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from objstore.lazy_imports import aead, crypto_errors, hashes, hkdf
 from objstore.model.errors import CorruptRecord
+from objstore.runtime.lazy_imports import aead, crypto_errors, hashes, hkdf
 
 __all__ = ["FINGERPRINT_BYTES", "KEY_BYTES", "fingerprint", "unwrap_key", "wrap_key"]
 

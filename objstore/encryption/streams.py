@@ -13,7 +13,7 @@ from contextlib import aclosing
 from typing import Final
 
 from objstore.encryption.cipher import ChunkCipher
-from objstore.model.digests import Buffer
+from objstore.model.checksums.digests import Buffer
 from objstore.model.encryption import (
     CHUNK_BYTES,
     STORED_CHUNK_BYTES,

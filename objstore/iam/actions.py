@@ -6,24 +6,24 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
-from objstore.iam.attachments import ATTACHED_MAX, AttachmentActions
+from objstore.iam.access_keys.oidc_keys import OidcKeys
+from objstore.iam.authorization.simulation import SimulationActions
 from objstore.iam.call import Answer, Handler, IamCall
-from objstore.iam.directory import Directory
+from objstore.iam.entities.attachments import ATTACHED_MAX, AttachmentActions
+from objstore.iam.entities.managed_policies import CHARACTERS_MAX, VERSIONS_MAX, PolicyActions
+from objstore.iam.entities.roles import RoleActions
+from objstore.iam.entities.tagging import TagActions
+from objstore.iam.entities.users import GROUPS_MAX, KEYS_MAX, UserActions
 from objstore.iam.errors import NoSuchEntity, QueryRefusal
-from objstore.iam.issuer_keys import IssuerKeys
-from objstore.iam.ldap_access import LdapAccess
+from objstore.iam.ldap.administration import LdapAccess
 from objstore.iam.lookup import find_policy, find_role, find_user
-from objstore.iam.managed import CHARACTERS_MAX, VERSIONS_MAX, PolicyActions
-from objstore.iam.oidc_keys import OidcKeys
-from objstore.iam.providers import ProviderActions
-from objstore.iam.records import Kind
-from objstore.iam.roles import RoleActions
-from objstore.iam.sessions import Sessions
-from objstore.iam.simulation import SimulationActions
-from objstore.iam.tagging import TagActions
-from objstore.iam.tokens import StsOptions, TokenActions
-from objstore.iam.users import GROUPS_MAX, KEYS_MAX, UserActions
-from objstore.iam.web_identity import WebIdentities
+from objstore.iam.oidc.issuer_keys import IssuerKeys
+from objstore.iam.oidc.providers import ProviderActions
+from objstore.iam.oidc.web_identity import WebIdentities
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.records import Kind
+from objstore.iam.sts.actions import StsOptions, TokenActions
+from objstore.iam.sts.sessions import Sessions
 from objstore.model.names import CanonicalId
 
 __all__ = [

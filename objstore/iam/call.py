@@ -8,18 +8,18 @@ from urllib.parse import quote
 
 from msgspec import Struct, field
 
-from objstore.iam.builtin_policies import READY_MADE
-from objstore.iam.directory import Directory
 from objstore.iam.errors import NoSuchEntity
 from objstore.iam.parameters import Parameters
-from objstore.iam.record_store import LoadedEntity
-from objstore.iam.records import Entity, Kind
+from objstore.iam.state.builtin_policies import READY_MADE
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.record_store import LoadedEntity
+from objstore.iam.state.records import Entity, Kind
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Tags
 from objstore.policy.caller import Caller
 from objstore.policy.source_ip import peer_of
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = [
     "Answer",

@@ -7,10 +7,10 @@ revision, so a concurrent rename or replacement fails the request instead of red
 from __future__ import annotations
 
 from objstore.iam.call import IamCall
-from objstore.iam.directory import Directory
 from objstore.iam.errors import NoSuchEntity, ValidationError
-from objstore.iam.record_store import LoadedEntity
-from objstore.iam.records import Entity, Kind, ManagedPolicy
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.record_store import LoadedEntity
+from objstore.iam.state.records import Entity, Kind, ManagedPolicy
 
 __all__ = [
     "find_policy",

@@ -7,15 +7,15 @@ from typing import Protocol, Self
 
 import msgspec
 
+from objstore.iam.authorization.permission import require
 from objstore.iam.call import IamCall
-from objstore.iam.directory import Directory
 from objstore.iam.errors import Denied, ValidationError
-from objstore.iam.ldap_access import LdapAccess
+from objstore.iam.ldap.administration import LdapAccess
 from objstore.iam.lookup import own_user_name, resolve_entity
 from objstore.iam.parameters import Parameters
-from objstore.iam.permission import require
-from objstore.iam.record_store import LoadedEntity
-from objstore.iam.records import Entity, Kind
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.record_store import LoadedEntity
+from objstore.iam.state.records import Entity, Kind
 from objstore.model.distinguished_names import is_dn
 from objstore.model.errors import ObjstoreError
 

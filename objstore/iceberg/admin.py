@@ -22,12 +22,12 @@ from objstore.iceberg.rollback import NewTableRollback, Rollbacks, TableRollback
 from objstore.iceberg.routes import ROOT
 from objstore.iceberg.store import CatalogStore
 from objstore.iceberg.tables import Tables
+from objstore.model.buckets.warehouse import Warehouse, is_warehouse
 from objstore.model.errors import NoSuchBucket, OperationAborted
 from objstore.model.objects import BucketRecord
-from objstore.model.warehouse import Warehouse, is_warehouse
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.warehouse import WAREHOUSE
-from objstore.service.configurations import ConfigurationService
+from objstore.service.configurations.operations import ConfigurationService
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["WarehousesApi"]

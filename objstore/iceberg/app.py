@@ -15,8 +15,8 @@ from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import read_body
 from objstore.api.respond import Send, send_reply
 from objstore.cluster.control.store import ControlStore
-from objstore.iam.directory import Directory
-from objstore.iam.sessions import Sessions
+from objstore.iam.state.directory import Directory
+from objstore.iam.sts.sessions import Sessions
 from objstore.iceberg.authentication import Authentication, UnsupportedGrant, parse_form
 from objstore.iceberg.cors import CatalogCors, is_granted, warehouse_in
 from objstore.iceberg.documents import BODY_BYTES_MAX, Json
@@ -35,9 +35,9 @@ from objstore.model.errors import Draining, MaxMessageLengthExceeded, ObjstoreEr
 from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.configurations.warehouse import WAREHOUSE
-from objstore.s3.copy_source import SNAPSHOT_VERSION
+from objstore.s3.objects.copy_source import SNAPSHOT_VERSION
 from objstore.s3.reply import Reply
-from objstore.service.configurations import ConfigurationService
+from objstore.service.configurations.operations import ConfigurationService
 
 __all__ = ["CatalogParts", "IcebergApi"]
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, quote_from_bytes
 
 from objstore.api.edge import Edge
-from objstore.iam.directory import Directory
+from objstore.iam.state.directory import Directory
 from objstore.iceberg.documents import Json
 from objstore.iceberg.errors import BadRequest, NotAuthorized, public_message
 from objstore.model.errors import Denied, InvalidRequest

@@ -17,8 +17,8 @@ from objstore.cluster.control.store import ControlStore
 from objstore.iceberg.authentication import parse_form
 from objstore.iceberg.errors import BadRequest
 from objstore.iceberg.routes import ROOT
+from objstore.model.buckets.warehouse import is_warehouse
 from objstore.model.errors import ObjstoreError
-from objstore.model.warehouse import is_warehouse
 from objstore.s3.cors import shared_headers
 from objstore.s3.reply import HeaderPairs
 

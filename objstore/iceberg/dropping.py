@@ -19,7 +19,7 @@ from objstore.iceberg.state import CatalogState, Table
 from objstore.iceberg.store import CatalogStore
 from objstore.iceberg.tables import existing, read_metadata, same_table
 from objstore.model.errors import ObjstoreError
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 
 __all__ = ["drop_table"]
 

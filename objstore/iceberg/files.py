@@ -17,15 +17,16 @@ from msgspec.structs import replace
 from objstore.cluster.feature_level import FeatureGate
 from objstore.iceberg.errors import BadRequest, Forbidden
 from objstore.iceberg.names import uri_of
+from objstore.model.buckets.warehouse import BASE, ICEBERG_CATALOG_KEY, base_of
 from objstore.model.errors import AccessDenied, NoSuchKey
 from objstore.model.instant import Clock
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, Conditions, Identity, ObjectVersion, SystemMetadata
-from objstore.model.warehouse import BASE, ICEBERG_CATALOG_KEY, base_of
 from objstore.observability import audit
 from objstore.policy.caller import Caller, account_caller
 from objstore.policy.source_ip import peer_of
-from objstore.s3.auth_context import AuthorizationContext, FactAway, resource_of
+from objstore.s3.authorization.auth_context import AuthorizationContext, FactAway, resource_of
+from objstore.s3.authorization.rules import judge
 from objstore.s3.inputs import (
     DeleteObjectInput,
     GetObjectInput,
@@ -35,14 +36,13 @@ from objstore.s3.inputs import (
     PutObjectInput,
     ReadConditions,
 )
-from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
-from objstore.s3.rules import judge
-from objstore.service.copying import StoredSource
-from objstore.service.objects import ObjectStream
-from objstore.service.permits import FindEncryption, FindVersion, Permits
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
+from objstore.service.access.permits import FindEncryption, FindVersion, Permits
+from objstore.service.object_data.reading import one_piece
+from objstore.service.objects.copying import StoredSource
+from objstore.service.objects.operations import ObjectStream
 from objstore.service.ports import Call
-from objstore.service.reading import one_piece
 
 __all__ = ["BucketFiles", "ObjectServices"]
 

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from objstore.iam.sessions import Sessions
+from objstore.iam.sts.sessions import Sessions
 from objstore.iceberg import documents
 from objstore.iceberg.documents import CommitTable, CreateTable, CreateView, Json, parse
 from objstore.iceberg.dropping import drop_table
@@ -22,7 +22,7 @@ from objstore.iceberg.state import Table
 from objstore.iceberg.store import CatalogStore
 from objstore.iceberg.tables import LoadedTable, Tables
 from objstore.iceberg.vending import storage_config, vend
-from objstore.model.warehouse import Warehouse
+from objstore.model.buckets.warehouse import Warehouse
 
 __all__ = ["Handlers", "Request"]
 

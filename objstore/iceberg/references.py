@@ -22,10 +22,10 @@ from objstore.iceberg.metadata.commits import reading
 from objstore.iceberg.names import is_within
 from objstore.iceberg.state import Table
 from objstore.iceberg.tables import read_metadata
+from objstore.model.buckets.warehouse import ICEBERG_CATALOG_KEY
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY
 from objstore.service.snapshots.registry import view_of
 
 __all__ = ["Incomplete", "Lost", "References"]

@@ -21,7 +21,12 @@ from msgspec import Meta, Struct
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.principal import AdminPrincipal
-from objstore.admin.restores import Restore, requester_of, require_no_conflict, shown_restore
+from objstore.admin.protection.restores import (
+    Restore,
+    requester_of,
+    require_no_conflict,
+    shown_restore,
+)
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.iceberg.errors import (
@@ -39,10 +44,10 @@ from objstore.iceberg.references import Incomplete, Lost, References
 from objstore.iceberg.state import CatalogState, Table
 from objstore.iceberg.store import CatalogStore
 from objstore.iceberg.tables import read_metadata
+from objstore.model.buckets.snapshots import created_at
 from objstore.model.errors import ObjstoreError
 from objstore.model.features import KEY_RESTORES, TABLE_ROLLBACKS
 from objstore.model.names import shared_prefix
-from objstore.model.snapshots import created_at
 from objstore.service.pitr.records import ROLLBACK_MARK, RestoreRecords, RestoreRun, RestoreState
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry

@@ -22,7 +22,7 @@ from objstore.iceberg.errors import (
     NoSuchView,
 )
 from objstore.iceberg.names import SEPARATOR, Namespace, TableName, is_within, location_of, uri_of
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY
+from objstore.model.buckets.warehouse import ICEBERG_CATALOG_KEY
 
 __all__ = ["STATE_BYTES_MAX", "CatalogState", "Table", "decode_state", "encode_state"]
 

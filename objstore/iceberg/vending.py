@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from objstore.iam.errors import PackedPolicyTooLarge
-from objstore.iam.sessions import Sessions
+from objstore.iam.sts.sessions import Sessions
 from objstore.iceberg.documents import Json
 from objstore.iceberg.errors import BadRequest
 from objstore.iceberg.files import BucketFiles
 from objstore.iceberg.names import location_of
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.s3.auth_context import HEAD_TARGET
+from objstore.s3.authorization.auth_context import HEAD_TARGET
 
 __all__ = ["storage_config", "vend"]
 

@@ -12,8 +12,8 @@ from objstore.importer.remote import RemoteBucket
 from objstore.model.instant import Instant
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import content_md5
-from objstore.s3.dates import iso_date
-from objstore.s3.xml import document, tag
+from objstore.s3.syntax.dates import iso_date
+from objstore.s3.syntax.xml import document, tag
 
 __all__ = ["update_attributes"]
 

@@ -7,10 +7,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from objstore.model.errors import ObjstoreError
-from objstore.model.lifecycle import Rule
+from objstore.model.lifecycle.rules import Rule
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
-from objstore.s3.xml import Element, decode, document
+from objstore.s3.syntax.xml import Element, decode, document
 
 __all__ = ["rules_of", "translate_lifecycle"]
 

@@ -20,7 +20,7 @@ from objstore.importer.retry import Retry, is_outage
 from objstore.model.key_ids import key_name, names_default_key
 from objstore.outbound.errors import OutboundError
 from objstore.policy.document import compile_bucket_policy
-from objstore.s3.xml import document, tag
+from objstore.s3.syntax.xml import document, tag
 
 __all__ = [
     "LOCK_ENABLED",

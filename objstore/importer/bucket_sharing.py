@@ -16,7 +16,7 @@ from objstore.importer.records import Claim, Version
 from objstore.importer.remote import RemoteBucket
 from objstore.importer.retry import Retry
 from objstore.model.instant import MS_PER_DAY
-from objstore.model.lifecycle import Rule
+from objstore.model.lifecycle.rules import Rule
 from objstore.policy.document import BUCKET_ARN, compile_bucket_policy
 from objstore.policy.patterns import no_values
 from objstore.policy.statement import EVERYONE

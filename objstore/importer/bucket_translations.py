@@ -8,12 +8,12 @@ import msgspec
 from msgspec.structs import replace
 
 from objstore.importer.records import ItemError
+from objstore.model.buckets.notifications import causes_of
 from objstore.model.errors import ObjstoreError
-from objstore.model.notifications import causes_of
 from objstore.model.targets import target_name
 from objstore.s3.configurations.notification import NOTIFICATION
-from objstore.s3.tagging import tag_elements, tag_set_of
-from objstore.s3.xml import Element, decode, document, tag
+from objstore.s3.objects.tagging import tag_elements, tag_set_of
+from objstore.s3.syntax.xml import Element, decode, document, tag
 
 __all__ = ["translate_notification", "translate_quota", "translate_tags"]
 

@@ -25,8 +25,8 @@ from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import content_md5
 from objstore.policy.document import ANONYMOUS_SID
 from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
-from objstore.s3.merge import LEGACY_NAME_HEADER
-from objstore.s3.xml import document, tag
+from objstore.s3.objects.merge import LEGACY_NAME_HEADER
+from objstore.s3.syntax.xml import document, tag
 
 __all__ = ["BucketSetup", "inspect_bucket"]
 

@@ -19,10 +19,10 @@ from objstore.model.merge import Provenance, Stamps
 from objstore.model.names import VersionId
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import content_md5
-from objstore.s3.merge import VERSION_ID_HEADER, merge_headers
-from objstore.s3.merge_batch import EntryKind, MergeEntry
-from objstore.s3.object_lock import MODE_HEADER, UNTIL_HEADER
-from objstore.s3.xml import document
+from objstore.s3.objects.merge import VERSION_ID_HEADER, merge_headers
+from objstore.s3.objects.merge_batch import EntryKind, MergeEntry
+from objstore.s3.objects.object_lock import MODE_HEADER, UNTIL_HEADER
+from objstore.s3.syntax.xml import document
 
 __all__ = ["PLACEHOLDER", "RetentionGuard"]
 

@@ -12,11 +12,11 @@ from itertools import islice
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from objstore import machine
 from objstore.importer.records import NULL, Attributes, Content, ItemError, Piece, Version
 from objstore.importer.report import Report
 from objstore.model.limits import MIB
 from objstore.model.system_entries import is_system_entry
+from objstore.operating_system import machine
 
 __all__ = ["DirectorySource", "content_type", "internal_format"]
 

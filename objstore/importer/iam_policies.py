@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
+from objstore.iam.state.builtin_policies import READY_MADE, READY_MADE_ARN
 from objstore.importer.records import ItemError
 from objstore.model.errors import MalformedPolicy
 from objstore.policy.document import compile_identity_policy, require_supported

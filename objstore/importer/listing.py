@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, quote, unquote_to_bytes, urlencode
 from objstore.importer.records import NULL, Version
 from objstore.model.names import is_version_id
 from objstore.outbound.errors import OutboundError
-from objstore.s3.xml import Element
+from objstore.s3.syntax.xml import Element
 
 __all__ = [
     "ARCHIVED",

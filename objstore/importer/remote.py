@@ -20,7 +20,7 @@ from objstore.importer.listing import (
 )
 from objstore.importer.records import NULL, Attributes, Content, ItemError, Piece, Setting, Version
 from objstore.importer.retry import Retry
-from objstore.model.lifecycle import MinimumSize
+from objstore.model.lifecycle.rules import MinimumSize
 from objstore.model.limits import MIB
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.fallbacks import Extra, Omitted
@@ -28,8 +28,8 @@ from objstore.outbound.rejections import is_denied, is_unsupported
 from objstore.outbound.s3 import Query, S3Client, content_md5
 from objstore.outbound.s3_response import Download, Response
 from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
-from objstore.s3.dates import parse_http_date
-from objstore.s3.xml import Element, document, tag
+from objstore.s3.syntax.dates import parse_http_date
+from objstore.s3.syntax.xml import Element, document, tag
 
 __all__ = ["RemoteBucket"]
 

@@ -13,7 +13,7 @@ from typing import BinaryIO, Final
 import msgspec
 
 from objstore.importer.records import Difference
-from objstore.model.import_progress import (
+from objstore.model.reports.import_progress import (
     FAILURES_MAX,
     TEXT_MAX,
     ImportFailure,

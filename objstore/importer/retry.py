@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 
-from objstore.model.import_progress import TEXT_MAX, ImportProgress
 from objstore.model.instant import Clock
+from objstore.model.reports.import_progress import TEXT_MAX, ImportProgress
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
 

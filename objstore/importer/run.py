@@ -27,14 +27,14 @@ from objstore.importer.report import Report
 from objstore.importer.retry import OutageDetector, Retry, Throttle, is_outage
 from objstore.importer.scheduler import Scheduler
 from objstore.importer.transfer import PARTS_AT_ONCE
-from objstore.model.import_progress import TEXT_MAX
 from objstore.model.instant import Clock
+from objstore.model.reports.import_progress import TEXT_MAX
 from objstore.model.startup import StartupError
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.rejections import is_denied
 from objstore.outbound.s3 import S3Client
+from objstore.runtime.tasks import background
 from objstore.storage.scratch_folder import ScratchFolder
-from objstore.tasks import background
 
 if TYPE_CHECKING:
     from objstore.importer.iam import IamImport

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from objstore.tasks import Loop
+from objstore.runtime.tasks import Loop
 
 __all__ = ["Job", "Scheduler"]
 

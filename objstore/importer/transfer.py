@@ -29,8 +29,8 @@ from objstore.importer.records import (
     Version,
 )
 from objstore.importer.remote import RemoteBucket
-from objstore.model.checksum import ChecksumAlgorithm
-from objstore.model.digests import DigestSet
+from objstore.model.checksums.algorithms import ChecksumAlgorithm
+from objstore.model.checksums.digests import DigestSet
 from objstore.model.instant import Instant
 from objstore.model.key_ids import key_name
 from objstore.model.limits import GIB, MIB
@@ -39,12 +39,12 @@ from objstore.model.names import VersionId
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.rejections import is_unsupported
 from objstore.outbound.s3 import Body, S3Client, Stream
-from objstore.s3.checksums import object_checksum
-from objstore.s3.merge import merge_headers
-from objstore.s3.merge_batch import EntryKind, MergeEntry
-from objstore.s3.metadata import literal_words
-from objstore.s3.xml import tag
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
+from objstore.s3.objects.checksums import object_checksum
+from objstore.s3.objects.merge import merge_headers
+from objstore.s3.objects.merge_batch import EntryKind, MergeEntry
+from objstore.s3.objects.metadata import literal_words
+from objstore.s3.syntax.xml import tag
 
 __all__ = ["PARTS_AT_ONCE", "MergeBatcher", "Transfer"]
 

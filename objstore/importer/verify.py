@@ -27,7 +27,7 @@ from objstore.importer.records import (
 from objstore.importer.retry import Throttle
 from objstore.model.limits import MIB
 from objstore.outbound.errors import OutboundError
-from objstore.s3.metadata import DEFAULT_CONTENT_TYPE, comparable_text, system_metadata
+from objstore.s3.objects.metadata import DEFAULT_CONTENT_TYPE, comparable_text, system_metadata
 
 __all__ = ["Comparer", "Comparison", "Pair", "compare_listings", "explain"]
 

@@ -14,17 +14,20 @@ from typing import Final
 import apsw
 import msgspec
 
-from objstore.clock import SystemClock
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.peers.peers import Peers
-from objstore.drives.cluster_drives import ClusterDrives
-from objstore.drives.directories import DataDirectories
+from objstore.drive_management.cluster_drives import ClusterDrives
+from objstore.drive_management.directories import DataDirectories
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.integrity.remedies import version_name
 from objstore.integrity.scrub.findings import SUPERSEDED, Finding, Findings, history_of
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.nodes.requests import position_bytes, position_of
-from objstore.metadata.replicas.comparison import ReplicaReading, compare_replicas, read_replicas
+from objstore.metadata.replicas.inspection.comparison import (
+    ReplicaReading,
+    compare_replicas,
+    read_replicas,
+)
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.sqlite.superseded import DamageHistory
@@ -32,6 +35,7 @@ from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import CorruptRecord, DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.model.objects import Extent
+from objstore.operating_system.clock import SystemClock
 from objstore.replication.data_rings import DataRings
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router

@@ -17,10 +17,10 @@ from typing import Final
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_records import DriveRecord, slot_of
-from objstore.drives.file_owners import require_readable
-from objstore.drives.read_only import read_files, require_unchanged
-from objstore.drives.root_key_copies import inspect_root_keys
-from objstore.drives.store_key import inspect_store_key
+from objstore.drive_management.root_key_copies import inspect_root_keys
+from objstore.drive_management.startup.file_owners import require_readable
+from objstore.drive_management.startup.read_only import read_files, require_unchanged
+from objstore.drive_management.store_key import inspect_store_key
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck, in_disk_order
 from objstore.integrity.remedies import CONTROL_STEP, REPAIR_STEP, SUPERSEDED_NOTE
@@ -32,7 +32,7 @@ from objstore.integrity.store_reader import (
     read_layout,
     why_no_layout,
 )
-from objstore.metadata.replicas.comparison import (
+from objstore.metadata.replicas.inspection.comparison import (
     Agreement,
     ReplicaReading,
     compare_replicas,
@@ -46,13 +46,13 @@ from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
+from objstore.operating_system.hung_directories import hangs, responding
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.storage.format import ShardId
 from objstore.storage.layout import IDENTITY_NAME, read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
-from objstore.survey import hangs, responding
 
 __all__ = ["OBJECTS_NAMED_MAX", "CheckedDirectory", "StoreCheck", "check_store"]
 

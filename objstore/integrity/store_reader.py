@@ -15,7 +15,6 @@ from typing import Final
 import apsw
 import msgspec
 
-from objstore.clock import SystemClock
 from objstore.cluster.absences import ABSENCE_CODEC, ABSENT_DRIVES
 from objstore.cluster.control.keys import DRIVE_MARKS, TERM_KEY
 from objstore.cluster.control.reader import ControlReader
@@ -25,9 +24,9 @@ from objstore.cluster.drive_marks import RETIRED
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, slot_of
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
-from objstore.drives.control_mirror import cluster_known_in
-from objstore.drives.file_owners import require_readable
-from objstore.drives.labels import of_main_store
+from objstore.drive_management.startup.control_mirror import cluster_known_in
+from objstore.drive_management.startup.file_owners import require_readable
+from objstore.drive_management.startup.labels import of_main_store
 from objstore.integrity.extent_check import in_disk_order
 from objstore.integrity.remedies import (
     NO_CATALOG_STEP,
@@ -37,7 +36,7 @@ from objstore.integrity.remedies import (
 )
 from objstore.integrity.scrub.findings import SUPERSEDED, UNRECOVERABLE, decode_findings, history_of
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.replicas.unapplied import read_unapplied
+from objstore.metadata.replicas.inspection.unapplied import read_unapplied
 from objstore.metadata.sqlite.extent_owners import Owner, owners_of
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
@@ -49,6 +48,8 @@ from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.model.names import BucketId, DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.model.startup import StartupError
+from objstore.operating_system.clock import SystemClock
+from objstore.operating_system.hung_directories import HANGS, hangs, reachable
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.service.registry import read_buckets
@@ -56,7 +57,6 @@ from objstore.sqlite.file import OBSTACLES
 from objstore.sqlite.long_read import LongReadStopped
 from objstore.sqlite.prefetch import prefetching_vfs
 from objstore.storage.layout import read_identity
-from objstore.survey import HANGS, hangs, reachable
 
 __all__ = [
     "CatalogWalk",

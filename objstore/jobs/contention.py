@@ -14,7 +14,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import Client, RemoteNode
 from objstore.rpc.method import Method, SizedMethod
 from objstore.rpc.router import Router
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 
 __all__ = ["IS_BUSY", "LOAD", "Contention", "Load"]
 

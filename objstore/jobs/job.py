@@ -14,7 +14,7 @@ from objstore.jobs.heal_progress import HealProgress
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId
 from objstore.observability.metrics import Gauge
-from objstore.tasks import until_tick
+from objstore.runtime.tasks import until_tick
 
 __all__ = ["COUNTED_MAX", "NO_BUCKET", "Job", "JobState", "JobStatus", "Pause", "Scope"]
 

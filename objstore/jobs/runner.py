@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.model.errors import ObjstoreError
 from objstore.observability.metrics import Gauge
-from objstore.tasks import TaskScope, supervise, supervised, until_tick
+from objstore.runtime.tasks import TaskScope, supervise, supervised, until_tick
 
 __all__ = ["JobRunner"]
 

@@ -23,6 +23,7 @@ from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import DueEntry, RepairItem, RepairPosition
+from objstore.model.buckets.snapshots import SnapshotRow
 from objstore.model.changes import LogPage
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
@@ -35,7 +36,6 @@ from objstore.model.objects import (
     Usage,
     Versioning,
 )
-from objstore.model.snapshots import SnapshotRow
 
 __all__ = [
     "ANY_TIME_MS",

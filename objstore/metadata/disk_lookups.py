@@ -19,13 +19,13 @@ from threading import current_thread
 from time import monotonic
 from typing import Any, Final, TypeVar, cast
 
-from objstore import timeouts
 from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.metadata.sqlite.shared_reader import ACCESS, Borrower, DiskConnections, LookupKind
 from objstore.model.errors import DriveUnavailable
+from objstore.runtime import timeouts
+from objstore.runtime.threads import ThreadCall, Threads
 from objstore.sqlite.cached_reads import WouldBlock
 from objstore.sqlite.progress import ThreadProgress
-from objstore.threads import ThreadCall, Threads
 
 __all__ = ["TURN_S", "WATCH_EVERY_S", "DiskLookups"]
 

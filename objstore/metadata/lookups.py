@@ -46,6 +46,7 @@ from objstore.metadata.sqlite.statements import MERGED_PARTITIONS_MAX
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
 from objstore.metadata.stores import FixedStores, Store, Stores
+from objstore.model.buckets.snapshots import SnapshotRow
 from objstore.model.changes import LogPage
 from objstore.model.errors import (
     BucketNotEmpty,
@@ -66,7 +67,6 @@ from objstore.model.objects import (
     Usage,
     Versioning,
 )
-from objstore.model.snapshots import SnapshotRow
 
 __all__ = ["SqlCatalog", "submit_to_each", "sum_usages"]
 

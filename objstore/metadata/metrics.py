@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from objstore.metadata.replicas.statistics import STATES, ReplicaStatistics
+from objstore.metadata.replicas.hosting.statistics import STATES, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.metrics import Gauge, Metrics
 

@@ -10,11 +10,11 @@ from typing import Final, NamedTuple
 
 import apsw
 
-from objstore import timeouts
 from objstore.metadata.sqlite.reference_pages import ReferencePages, ScanRequest, ScanStep
 from objstore.model.errors import DriveUnavailable, NotLeader, ObjstoreError
 from objstore.model.names import PartitionId
-from objstore.threads import ThreadCall, Threads
+from objstore.runtime import timeouts
+from objstore.runtime.threads import ThreadCall, Threads
 
 __all__ = ["ScanSessions"]
 

@@ -11,7 +11,7 @@ import asyncio
 from time import monotonic
 from typing import Final
 
-from objstore.tasks import wait_for_event
+from objstore.runtime.tasks import wait_for_event
 
 __all__ = ["SchedulingLag"]
 

@@ -22,7 +22,7 @@ from typing import ClassVar, Final, TypeAlias
 
 import msgspec
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import Encryption
 from objstore.model.instant import Instant
 from objstore.model.merge import Origin, Provenance
@@ -272,7 +272,7 @@ class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
     sequence: int = 0
     """Position in the history of its key; larger is newer. The catalog assigns it, and a merge may lower it."""
     acl: str = ""
-    """Name of its access control list (`objstore.s3.acl`); empty = the owner alone."""
+    """Name of its access control list (`objstore.s3.authorization.acl`); empty = the owner alone."""
     lock: ObjectLock | None = None
     encryption: Encryption | None = None
     origin: Origin | None = None
@@ -477,21 +477,21 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     tags: Tags = ()
     is_deleting: bool = False
     cors: bytes = b""
-    """Rules for pages of other origins (`objstore.model.cors`); empty = none."""
+    """Rules for pages of other origins (`objstore.model.buckets.cors`); empty = none."""
     policy: bytes = b""
     """As it was sent; empty for none."""
     public_access_block: PublicAccessBlock | None = None
     ownership: str = ""
     """Of objects, as S3 names it; empty where nobody said."""
     acl: str = ""
-    """Name of its access control list (`objstore.s3.acl`); empty = the owner alone."""
+    """Name of its access control list (`objstore.s3.authorization.acl`); empty = the owner alone."""
     quota: Quota | None = None
     policy_ids: tuple[tuple[str, str], ...] = ()
     """Users and roles that the policy names, with the ids that they had when it came."""
     configurations: tuple[tuple[str, str], ...] = ()
-    """Subresource and item ID of each configuration that is stored separately (`objstore.service.configurations`)."""
+    """Subresource and item ID of each configuration that is stored separately (`objstore.service.configurations.operations`)."""
     settings_revision: int = 0
-    """Counts the changes to the configurations that the catalog enforces (`objstore.model.bucket_settings`)."""
+    """Counts the changes to the configurations that the catalog enforces (`objstore.model.buckets.settings`)."""
     settings_applied: int = 0
     """The latest revision that every partition is known to have."""
     has_snapshots: bool = False

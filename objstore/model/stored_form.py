@@ -2,8 +2,8 @@
 
     original bytes -> compression, if any -> encryption, if any -> stored bytes
 
-`objstore.service.ingest` applies these steps, and `objstore.service.reading` reverses them. Repair, rebalance and backup treat
-the stored bytes as opaque.
+`objstore.service.object_data.ingest` applies these steps, and `objstore.service.object_data.reading` reverses them. Repair,
+rebalance and backup treat the stored bytes as opaque.
 """
 
 from __future__ import annotations

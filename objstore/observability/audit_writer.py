@@ -17,11 +17,12 @@ from typing import Final
 
 import structlog
 
-from objstore import machine, timeouts
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.metrics import AuditCounts
-from objstore.tasks import supervised_thread
+from objstore.operating_system import machine
+from objstore.runtime import timeouts
+from objstore.runtime.tasks import supervised_thread
 
 __all__ = ["AuditWriter", "check_destination"]
 

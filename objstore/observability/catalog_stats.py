@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
-from objstore.model.histogram import BATCH_BOUNDS, SYNC_BOUNDS_S, Histogram
+from objstore.model.reports.histogram import BATCH_BOUNDS, SYNC_BOUNDS_S, Histogram
 
 __all__ = ["CatalogStats"]
 

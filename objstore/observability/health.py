@@ -11,11 +11,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from enum import Enum
 from typing import Any
 
-from objstore.lazy_imports import load
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.metrics import Gauge, Metrics
-from objstore.tasks import TaskSupervisor
+from objstore.runtime.lazy_imports import load
+from objstore.runtime.tasks import TaskSupervisor
 
 __all__ = ["NodeState", "Readiness", "health_app"]
 

@@ -20,9 +20,7 @@ from typing import NamedTuple
 import msgspec
 import structlog
 
-from objstore import machine
-from objstore.lazy_imports import prometheus, prometheus_exposition
-from objstore.model.histogram import (
+from objstore.model.reports.histogram import (
     BATCH_BOUNDS,
     REQUEST_BOUNDS_S,
     SYNC_BOUNDS_S,
@@ -31,7 +29,9 @@ from objstore.model.histogram import (
 )
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.versions import versions
-from objstore.tasks import until_tick
+from objstore.operating_system import machine
+from objstore.runtime.lazy_imports import prometheus, prometheus_exposition
+from objstore.runtime.tasks import until_tick
 
 __all__ = ["AuditCounts", "Gauge", "Metrics", "ProcessCounts", "Totals"]
 

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from types import SimpleNamespace
 from typing import Final
 
-from objstore.lazy_imports import prometheus, prometheus_exposition
 from objstore.observability.metrics import OperationCounts
-from objstore.s3.operations import OPERATIONS
+from objstore.runtime.lazy_imports import prometheus, prometheus_exposition
+from objstore.s3.routing.operations import OPERATIONS
 
 __all__ = ["Sample", "exposition", "request_samples"]
 

@@ -12,7 +12,7 @@ import os
 import stat
 from typing import IO, Final
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["NonBlockingOutput"]
 

@@ -24,7 +24,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from objstore import __version__
 from objstore.model.startup import StartupError
 from objstore.observability.audit import RequestRecord
-from objstore.tracing import Kind
+from objstore.runtime.tracing import Kind
 
 __all__ = ["OtelTracer", "check_environment"]
 
@@ -56,7 +56,7 @@ def check_environment(environment: Mapping[str, str]) -> None:
 
 
 class OtelTracer:
-    """Implements `objstore.tracing.Tracer`, and starts the spans of HTTP requests."""
+    """Implements `objstore.runtime.tracing.Tracer`, and starts the spans of HTTP requests."""
 
     def __init__(self, instance: str) -> None:
         """Raises `StartupError` if the SDK rejects an `OTEL_*` variable."""

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.observability.audit import claimed_key
-from objstore.s3.dates import iso_date
 from objstore.s3.errors import error_code
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["Rejection", "RejectionLog", "Rejections", "merged"]
 

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 import msgspec
 
-from objstore.lazy_imports import load
 from objstore.model.instant import Clock
 from objstore.outbound.errors import OutboundError
+from objstore.runtime.lazy_imports import load
 
 __all__ = ["CredentialCache", "Credentials", "ProviderChain"]
 

@@ -20,8 +20,8 @@ from urllib.parse import urlsplit
 import httptools
 from msgspec import Struct
 
-from objstore import machine
 from objstore.model.limits import MIB
+from objstore.operating_system import machine
 from objstore.outbound.proxy import Proxy
 from objstore.rpc.tcp import connect, open_streams
 

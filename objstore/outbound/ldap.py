@@ -10,8 +10,8 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from typing import Any, Final, NamedTuple
 
-from objstore.lazy_imports import load
 from objstore.outbound.errors import OutboundError
+from objstore.runtime.lazy_imports import load
 
 __all__ = ["LIMIT_EXCEEDED", "LdapConnection", "LdapEntry", "escape_filter_value", "is_filter"]
 

@@ -23,7 +23,6 @@ from urllib.parse import quote, urlsplit
 
 import msgspec
 
-from objstore.lazy_imports import aiohttp, yarl
 from objstore.model.instant import Clock, Instant
 from objstore.model.targets import Target
 from objstore.outbound.credentials import CredentialCache, Credentials, ProviderChain
@@ -34,10 +33,11 @@ from objstore.outbound.regions import Route, region_of_host
 from objstore.outbound.rejections import CREDENTIAL_CODES
 from objstore.outbound.s3_response import Download, Response, entry_error, s3_error
 from objstore.outbound.tls import client_context
-from objstore.s3 import xml
-from objstore.s3.merge_batch import BATCH_BYTES_MAX, SUBRESOURCE, MergeEntry, MergeOutcome
+from objstore.runtime.lazy_imports import aiohttp, yarl
+from objstore.s3.objects.merge_batch import BATCH_BYTES_MAX, SUBRESOURCE, MergeEntry, MergeOutcome
 from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
+from objstore.s3.syntax import xml
 
 __all__ = [
     "Body",

@@ -9,12 +9,12 @@ from typing import Final
 
 import msgspec
 
-from objstore.lazy_imports import aiohttp
 from objstore.model.errors import ObjstoreError
 from objstore.outbound.errors import OutboundError, transport_error
 from objstore.outbound.regions import region_of_host
-from objstore.s3 import xml
-from objstore.s3.merge_batch import MergeOutcome
+from objstore.runtime.lazy_imports import aiohttp
+from objstore.s3.objects.merge_batch import MergeOutcome
+from objstore.s3.syntax import xml
 
 __all__ = ["Download", "Response", "entry_error", "s3_error"]
 

@@ -8,10 +8,10 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from objstore.model.buckets.snapshots import Pin
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Tags
-from objstore.model.snapshots import Pin
 from objstore.policy.condition_keys import claim_prefixes
 from objstore.policy.decision import ApplicablePolicies
 from objstore.policy.statement import EVERYONE, Policy, Principal, Reach, UnknownClaim
@@ -39,7 +39,7 @@ class Temporary:
     issued: Instant
     expires: Instant
     anchors: tuple[str, ...] = ()
-    """The access key, roles and policies that these temporary credentials depend on (see `objstore.iam.anchors`).
+    """The access key, roles and policies that these temporary credentials depend on (see `objstore.iam.sts.anchors`).
 
     Revoking any of them ends the session.
     """

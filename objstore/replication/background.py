@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Generic, Self, TypeVar
 
 from objstore.model.errors import InvariantError, check
-from objstore.tasks import cancel_and_wait
+from objstore.runtime.tasks import cancel_and_wait
 
 __all__ = ["Background", "Pending"]
 

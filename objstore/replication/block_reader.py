@@ -18,7 +18,6 @@ from functools import partial
 from itertools import chain
 from typing import Final, TypeAlias
 
-from objstore import timeouts
 from objstore.model.errors import (
     Corrupt,
     DriveUnavailable,
@@ -32,9 +31,10 @@ from objstore.model.objects import Extent
 from objstore.replication.coding import in_coding_thread, rebuild, shard_bytes
 from objstore.replication.hedged_read import Sources, hedged_read, read_enough
 from objstore.replication.locations import DamageReport, Drives, ShardLocations, Ways, located
+from objstore.runtime import timeouts
+from objstore.runtime.tasks import gather
 from objstore.storage import BUFFERS, Buffer, ShardId
 from objstore.storage.drive import is_slow
-from objstore.tasks import gather
 
 __all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader", "LossReport", "absent_shard_error"]
 

@@ -15,10 +15,10 @@ import functools
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Final, TypeVar
 
-from objstore.machine import ThreadPool, lower_thread_priority
 from objstore.model.errors import UnreadableData, check
 from objstore.model.limits import MIB
 from objstore.model.objects import Scheme
+from objstore.operating_system.machine import ThreadPool, lower_thread_priority
 from objstore.replication import isal
 from objstore.storage.aligned import ALIGNMENT_BYTES
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX, Buffer

@@ -14,9 +14,9 @@ from objstore.replication.locations import Drives
 from objstore.rpc.framed_bulk import register_framed_bulk
 from objstore.rpc.method import BulkMethod
 from objstore.rpc.router import Router
+from objstore.runtime.tasks import gather
 from objstore.storage import Buffer, Drive, NewShard
 from objstore.storage.drive import Depth
-from objstore.tasks import gather
 
 __all__ = ["DriveService"]
 

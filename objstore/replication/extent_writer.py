@@ -38,12 +38,12 @@ from objstore.replication.locations import (
 )
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.replication.upload import CopySource, Upload
+from objstore.runtime.tasks import shielded
 from objstore.scheduling.costs import SMALL_BYTES_MAX, WRITTEN_BYTE_S
 from objstore.scheduling.memory import Use
 from objstore.scheduling.ticket import CURRENT
 from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader
 from objstore.storage.offline_drive import OfflineDrive
-from objstore.tasks import shielded
 
 __all__ = ["ExtentWriter", "lives_of", "make_shards", "replaced_shards"]
 

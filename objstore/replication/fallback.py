@@ -10,13 +10,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from objstore import timeouts
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import DataId
 from objstore.model.objects import Scheme
 from objstore.replication.coding import has_code
 from objstore.replication.domains import can_write, count_by_node
 from objstore.replication.locations import Drives, ShardLocations
+from objstore.runtime import timeouts
 from objstore.storage.drive import is_slow
 from objstore.storage.offline_drive import OfflineDrive
 

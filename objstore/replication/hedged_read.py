@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from objstore.model.errors import ObjstoreError
-from objstore.tasks import cancel_and_wait
+from objstore.runtime.tasks import cancel_and_wait
 
 __all__ = ["ReadTimes", "Sources", "hedged_read", "read_enough"]
 

@@ -21,8 +21,8 @@ from objstore.model.objects import Extent
 from objstore.replication.locations import located, shard_ids
 from objstore.replication.migration import standing_of
 from objstore.replication.store import DataStore
+from objstore.runtime.tasks import gather, shielded
 from objstore.storage.drive import ShardLink
-from objstore.tasks import gather, shielded
 
 __all__ = ["can_link", "link_extents", "remove_links"]
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, TypeVar
 
-from objstore.tasks import cancel_and_wait
+from objstore.runtime.tasks import cancel_and_wait
 
 __all__ = ["in_parallel"]
 

@@ -54,10 +54,10 @@ from objstore.replication.locations import (
     located,
     shard_ids,
 )
+from objstore.runtime.tasks import gather
 from objstore.storage import BUFFERS, Buffer, Drive, NewShard, ShardHeader
 from objstore.storage.drive import ShardRequest, is_slow
 from objstore.storage.format import CHUNK_BYTES
-from objstore.tasks import gather
 
 __all__ = ["BLOCKS_AT_ONCE", "BlockRepair"]
 

@@ -65,13 +65,13 @@ from objstore.replication.scheme import (
     SMALL_BYTES_MAX,
 )
 from objstore.replication.upload import CopySource
+from objstore.runtime.tasks import gather
 from objstore.scheduling.costs import READ_BYTE_S, REQUEST_S
 from objstore.scheduling.memory import Hold, Use
 from objstore.scheduling.ticket import CURRENT
 from objstore.storage import Buffer, ShardId
 from objstore.storage.aligned import ALIGNMENT_BYTES
 from objstore.storage.format import PREFIX_BYTES
-from objstore.tasks import gather
 
 __all__ = ["DOWNLOAD_BYTES", "READ_PIECE_BYTES", "BodyReader", "DataStore"]
 

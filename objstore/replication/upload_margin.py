@@ -28,9 +28,9 @@ from objstore.replication.migration import as_placed_by, gone_for_good
 from objstore.replication.parallel import in_parallel
 from objstore.replication.repair import BLOCKS_AT_ONCE
 from objstore.replication.store import DataStore
+from objstore.runtime.tasks import gather
 from objstore.storage.format import PREFIX_BYTES, ShardId
 from objstore.storage.headroom import default_reserve_bytes
-from objstore.tasks import gather
 
 __all__ = ["MarginReached", "UploadMargin"]
 

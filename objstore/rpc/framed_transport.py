@@ -27,7 +27,6 @@ from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 
-from objstore import tracing
 from objstore.model.errors import (
     CorruptRecord,
     InvariantError,
@@ -50,7 +49,8 @@ from objstore.rpc.frames import (
 from objstore.rpc.method import CONTROL_METHODS, Method
 from objstore.rpc.router import Deferred, Immediate
 from objstore.rpc.tcp import handed_over
-from objstore.tasks import TimedEvent
+from objstore.runtime import tracing
+from objstore.runtime.tasks import TimedEvent
 
 __all__ = ["FramedConnection", "Handler", "TransportLimits", "connect", "shake_hands"]
 

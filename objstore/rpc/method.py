@@ -27,9 +27,9 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar, get_args
 
 import msgspec
 
-from objstore import tracing
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.rpc.client import Buffer, BulkClient, Client, RemoteNode
+from objstore.runtime import tracing
 
 __all__ = ["CONTROL_METHODS", "TEXT", "BulkMethod", "Codec", "Method", "Results", "SizedMethod"]
 

@@ -15,8 +15,8 @@ import mmap
 import os
 from typing import Final, Protocol
 
-from objstore import machine
 from objstore.model.errors import Unavailable
+from objstore.operating_system import machine
 
 __all__ = ["FOLLOWER_WORD", "WORDS_COUNT", "PageReader", "SharedPage", "Words"]
 

@@ -13,10 +13,10 @@ from msgspec import Struct
 
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
-from objstore.s3.dates import http_date
-from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import S3Request
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
 from objstore.s3.signature import Mechanism
+from objstore.s3.syntax.dates import http_date
 
 __all__ = ["AccessRecord", "format_record", "operation_name"]
 

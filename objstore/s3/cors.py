@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.model.cors import CORS_CODEC, CorsConfiguration, CorsRule
+from objstore.model.buckets.cors import CORS_CODEC, CorsConfiguration, CorsRule
 from objstore.s3.reply import HeaderPairs
 from objstore.s3.request import Headers
 

@@ -19,9 +19,9 @@ from msgspec import Struct, structs
 from objstore.model import errors as model
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
-from objstore.s3.dates import http_date
 from objstore.s3.reply import HeaderPairs, Reply
-from objstore.s3.xml import escape_text, tag
+from objstore.s3.syntax.dates import http_date
+from objstore.s3.syntax.xml import escape_text, tag
 
 __all__ = ["ERROR_CODES", "S3ErrorCode", "error_code", "error_document", "error_reply"]
 

@@ -11,11 +11,16 @@ from urllib.parse import quote_plus
 
 import msgspec
 
+from objstore.model.buckets.notifications import (
+    EVENT_NAMES,
+    NotificationRule,
+    causes_of,
+    filter_readings,
+)
 from objstore.model.changes import Cause, Change
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.model.notifications import EVENT_NAMES, NotificationRule, causes_of, filter_readings
 from objstore.model.objects import BucketRecord
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["Event", "EventEncoder", "encode_test_event"]
 

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import CustomerKey, EncryptionRequest
 from objstore.model.merge import Provenance
 from objstore.model.names import BucketName, ObjectKey, UploadId, VersionId

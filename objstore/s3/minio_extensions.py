@@ -19,9 +19,9 @@ from objstore.model.errors import (
     NotImplementedByStore,
     ObjstoreError,
 )
-from objstore.s3.header_plan import MINIO_PREFIX, PLANS, RDMA_HEADER, SNOWBALL_HEADER
 from objstore.s3.request import S3Request
-from objstore.s3.xml import Element
+from objstore.s3.syntax.header_plan import MINIO_PREFIX, PLANS, RDMA_HEADER, SNOWBALL_HEADER
+from objstore.s3.syntax.xml import Element
 
 __all__ = [
     "EXTENSIONS",

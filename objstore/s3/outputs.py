@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import Encryption
 from objstore.model.instant import Instant
 from objstore.model.names import BucketName, CanonicalId, ObjectKey, UploadId, VersionId

@@ -8,12 +8,12 @@ from string import punctuation
 from typing import Final
 from urllib.parse import quote
 
+from objstore.model.buckets.website import Redirect, WebsiteConfiguration
 from objstore.model.errors import ObjstoreError
-from objstore.model.website import Redirect, WebsiteConfiguration
 from objstore.s3.errors import error_code, error_reply
-from objstore.s3.hosts import HostNames, read_host
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
+from objstore.s3.routing.hosts import HostNames, read_host
 
 __all__ = [
     "ANY_DOMAIN",

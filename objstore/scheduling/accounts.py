@@ -14,9 +14,9 @@ from objstore.model.limits import MIB
 from objstore.model.objects import BucketRecord
 from objstore.model.rate_limits import RateLimit, Subject
 from objstore.policy.tenants import subjects_of
+from objstore.runtime.tasks import until_tick, wait_for_event
 from objstore.scheduling.limits import WAIT_S_MAX, Demand, TokenBucket
 from objstore.scheduling.usage import WINDOW_S, Usage, UsageReport
-from objstore.tasks import until_tick, wait_for_event
 
 __all__ = ["Account", "Accounts", "Demands"]
 

@@ -20,8 +20,8 @@ from time import monotonic
 from typing import Final, NamedTuple, Protocol
 
 from objstore.model.errors import SlowDown
+from objstore.runtime.tasks import until_tick
 from objstore.scheduling.concurrency import TICK_S, Limits, Sample, Samples
-from objstore.tasks import until_tick
 
 __all__ = ["LONG_WAIT_S", "WAIT_S_MAX", "Client", "FairQueue", "Lane", "Request"]
 

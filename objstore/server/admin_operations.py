@@ -7,33 +7,33 @@ from functools import partial
 
 import msgspec
 
-from objstore.admin.activity import activity_operation, throttle_operations
-from objstore.admin.backups import backups_operation, redacted_status
-from objstore.admin.capacity import capacity_operation
-from objstore.admin.clock import clock_operations
-from objstore.admin.compression import CompressionApi
-from objstore.admin.drives import retire_operation
-from objstore.admin.explain import Explainer
-from objstore.admin.history import history_operation
-from objstore.admin.imports import import_operations
-from objstore.admin.ldap import LdapApi
-from objstore.admin.load import load_operation
-from objstore.admin.master_keys import MasterKeysApi
+from objstore.admin.access.ldap import LdapApi
+from objstore.admin.access.root_keys import root_key_operation
+from objstore.admin.buckets.compression import CompressionApi
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
-from objstore.admin.rate_limits import RateLimitsApi
-from objstore.admin.restores import RestoreViews
-from objstore.admin.root_keys import root_key_operation
-from objstore.admin.setup import setup_operations
-from objstore.admin.store import HealthRequest
-from objstore.admin.target_trials import TargetTrials
-from objstore.admin.targets import TargetsApi
-from objstore.admin.tolerance import tolerance_operations
+from objstore.admin.protection.backups import backups_operation, redacted_status
+from objstore.admin.protection.master_keys import MasterKeysApi
+from objstore.admin.protection.restores import RestoreViews
+from objstore.admin.replication.imports import import_operations
+from objstore.admin.replication.target_trials import TargetTrials
+from objstore.admin.replication.targets import TargetsApi
+from objstore.admin.store.capacity import capacity_operation
+from objstore.admin.store.clock import clock_operations
+from objstore.admin.store.drives import retire_operation
+from objstore.admin.store.explain import Explainer
+from objstore.admin.store.jobs import activity_operation, throttle_operations
+from objstore.admin.store.metrics_history import history_operation
+from objstore.admin.store.overview import HealthRequest
+from objstore.admin.store.setup import setup_operations
+from objstore.admin.store.tolerance import tolerance_operations
+from objstore.admin.traffic.load import load_operation
+from objstore.admin.traffic.rate_limits import RateLimitsApi
+from objstore.health.report import HealthReport
 from objstore.jobs.activity import JobActivity
-from objstore.jobs.clock_guard import ClockGuard
-from objstore.jobs.compress import CompressionRuns
-from objstore.jobs.metrics_history import History
-from objstore.membership.health.report import HealthReport
+from objstore.jobs.buckets.compress import CompressionRuns
+from objstore.jobs.monitoring.clock_guard import ClockGuard
+from objstore.jobs.monitoring.metrics_history import History
 from objstore.observability.rejections import Rejections
 from objstore.server.backends.capacity import capacity_reader
 from objstore.server.backends.interface import Backend
@@ -43,8 +43,8 @@ from objstore.server.jobs import restore_windows
 from objstore.server.request_path import RequestPath
 from objstore.server.setup import setup_runner
 from objstore.service.compression.savings import Surveyor
-from objstore.service.failed_events import FailedEvents
-from objstore.service.imports import ImportReports
+from objstore.service.events.failed_events import FailedEvents
+from objstore.service.replicas.imports import ImportReports
 
 __all__ = ["store_operations"]
 

@@ -20,11 +20,11 @@ from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import Client, RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
+from objstore.runtime.tasks import gather
 from objstore.scheduling.accounts import Accounts, Demands
 from objstore.scheduling.concurrency import ConcurrencyLimit, Limits, Samples
 from objstore.scheduling.limits import Demand
 from objstore.scheduling.usage import UsageReport
-from objstore.tasks import gather
 
 __all__ = ["WORKER_USAGE", "NodeLoad", "report_demands_to_main", "report_lanes_to_main"]
 

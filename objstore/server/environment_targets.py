@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from objstore.model.errors import ObjstoreError
 from objstore.model.targets import Target
-from objstore.service.targets import TargetRegistry
+from objstore.service.targets.registry import TargetRegistry
 
 __all__ = ["register_environment_targets"]
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, cast
 
 from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.heal_progress import HealProgress
-from objstore.jobs.healing import HealingJob, HealingNodes
-from objstore.jobs.rebalance import Rebalancer
-from objstore.jobs.rebalance_progress import read_throttle
-from objstore.jobs.rebuild import Rebuilder
+from objstore.jobs.healing.engine import HealingJob, HealingNodes
+from objstore.jobs.healing.rebalance import Rebalancer
+from objstore.jobs.healing.rebalance_progress import read_throttle
+from objstore.jobs.healing.rebuild import Rebuilder
 from objstore.model.names import DriveId
 from objstore.observability.metrics import Gauge
 from objstore.placement import active_drives
@@ -19,7 +19,7 @@ from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
 
 if TYPE_CHECKING:
-    from objstore.drives.cluster_drives import ClusterDrives
+    from objstore.drive_management.cluster_drives import ClusterDrives
 
 __all__ = ["healing_jobs"]
 

@@ -10,13 +10,13 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from objstore.health.backups import RECORD_BACKUP, RECORD_RESULT, BackupMonitor
+from objstore.health.diagnosis import NODE_CHECK_S, Problem, no_response
 from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.heal_progress import HEALING, HealingStatus
-from objstore.jobs.healing import HealingJob
+from objstore.jobs.healing.engine import HealingJob
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
-from objstore.membership.health.backups import RECORD_BACKUP, RECORD_RESULT, BackupMonitor
-from objstore.membership.health.diagnosis import NODE_CHECK_S, Problem, no_response
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.observability.health import Readiness
@@ -25,7 +25,7 @@ from objstore.server.backends.interface import Backend
 from objstore.setup.ledger import last_run_problems
 
 if TYPE_CHECKING:
-    from objstore.membership.health.report import HealthReport
+    from objstore.health.report import HealthReport
 
 __all__ = ["HealthMonitor", "backup_monitor"]
 
@@ -70,7 +70,7 @@ class HealthMonitor(Job):
         self._activity = activity
         self._health, self._health_at_s = "unknown", 0.0
         if backend.peers is not None:
-            from objstore.membership.health.report import HEALTH  # noqa: PLC0415 - a standalone server loads it after the start
+            from objstore.health.report import HEALTH  # noqa: PLC0415 - a standalone server loads it after the start
 
             backend.peers.router.register(HEALTH, lambda _: self.report())
             backend.peers.router.register(HEALING, lambda _: self._healing())

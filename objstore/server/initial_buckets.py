@@ -16,19 +16,19 @@ import structlog
 from msgspec.structs import replace
 
 from objstore.config.volumes import MINIO_NAME, REMOVING_NAME, volume_of
-from objstore.iam.principals import PrincipalIds
+from objstore.iam.state.principals import PrincipalIds
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError, OperationAborted, StorageFull, Unavailable
 from objstore.model.names import BucketName
 from objstore.model.startup import StartupError
 from objstore.model.system_entries import is_system_entry
+from objstore.operating_system.hung_directories import responding
+from objstore.s3.authorization.public_policies import public_policy
 from objstore.s3.inputs import CreateBucketInput, PutBucketPolicyInput
-from objstore.s3.public_policies import public_policy
 from objstore.server.request_path import RequestPath
-from objstore.service.bucket_access import BucketAccessService
+from objstore.service.buckets.policy import BucketAccessService
 from objstore.service.ports import Call
 from objstore.storage.layout import foreign_directories, misnamed_directories, remove_folder
-from objstore.survey import responding
 
 __all__ = ["BucketDirectories", "create_configured_buckets", "retrying"]
 

@@ -9,32 +9,32 @@ from typing import TYPE_CHECKING, cast
 
 from objstore.bucket_replication.consumer import BucketReplicationConsumer, ReplicationParts
 from objstore.cluster.feature_level import FeatureGate
-from objstore.drives.capacity import CapacityJob
+from objstore.drive_management.capacity import CapacityJob
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.service import Scrub
-from objstore.jobs.bucket_recovery import BucketRecovery
-from objstore.jobs.change_log import ChangeLogJob, ChangeLogParts
-from objstore.jobs.compress import CompressionJob
+from objstore.jobs.buckets.compress import CompressionJob
+from objstore.jobs.buckets.inventory import InventoryJob, InventorySources
+from objstore.jobs.buckets.pitr import RestoreJob, RestoreParts, RestoreWindowGauges
+from objstore.jobs.buckets.recovery import BucketRecovery
+from objstore.jobs.buckets.snapshots import SnapshotJob, SnapshotParts
+from objstore.jobs.cleanup.gc import GarbageCollector, TrashPurger
+from objstore.jobs.cleanup.sweep import Places, Sweeper, SweepSettings
+from objstore.jobs.cleanup.sweep_cleanup import SweepCleanup
 from objstore.jobs.contention import Contention
-from objstore.jobs.data_ring import DataRingJob
-from objstore.jobs.gauges import ImportGauges, RepairGauges
-from objstore.jobs.gc import GarbageCollector, TrashPurger
-from objstore.jobs.idle_uploads import IdleUploadJob
-from objstore.jobs.inventory import InventoryJob, InventorySources
+from objstore.jobs.events.change_log import ChangeLogJob, ChangeLogParts
+from objstore.jobs.events.notifications import NotificationConsumer
+from objstore.jobs.healing.data_ring import DataRingJob
+from objstore.jobs.healing.repair import Repairer
 from objstore.jobs.job import Job
-from objstore.jobs.ldap_refresh import LdapRefreshJob
-from objstore.jobs.lifecycle import LifecycleContext, LifecycleJob, lifecycle_gauges
-from objstore.jobs.notifications import NotificationConsumer
+from objstore.jobs.lifecycle.due_actions import LifecycleContext, LifecycleJob, lifecycle_gauges
+from objstore.jobs.lifecycle.idle_uploads import IdleUploadJob
+from objstore.jobs.lifecycle.transitions import TransitionJob
+from objstore.jobs.monitoring.gauges import ImportGauges, RepairGauges
+from objstore.jobs.monitoring.usage_history import UsageSampler
 from objstore.jobs.pauses import Pauses
-from objstore.jobs.pitr import RestoreJob, RestoreParts, RestoreWindowGauges
-from objstore.jobs.repair import Repairer
-from objstore.jobs.rewrap import RewrapJob
-from objstore.jobs.share_counters import ShareCounterJob
-from objstore.jobs.snapshots import SnapshotJob, SnapshotParts
-from objstore.jobs.sweep import Places, Sweeper, SweepSettings
-from objstore.jobs.sweep_cleanup import SweepCleanup
-from objstore.jobs.transitions import TransitionJob
-from objstore.jobs.usage_history import UsageSampler
+from objstore.jobs.security.ldap_refresh import LdapRefreshJob
+from objstore.jobs.security.rewrap import RewrapJob
+from objstore.jobs.security.share_counters import ShareCounterJob
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
@@ -46,10 +46,10 @@ from objstore.server.gateway.build import object_delivery
 from objstore.server.healing import healing_jobs
 from objstore.server.request_path import RequestPath
 from objstore.service.compression.rewrite import BodyCompressor
-from objstore.service.imports import ImportReports
 from objstore.service.pitr.capacity import RestoreCapacity
 from objstore.service.pitr.master_keys import MasterKeyCheck
 from objstore.service.pitr.window import RestoreWindows
+from objstore.service.replicas.imports import ImportReports
 from objstore.service.snapshots.transitions import keeps_snapshots
 
 if TYPE_CHECKING:

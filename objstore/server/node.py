@@ -20,22 +20,22 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
-from objstore.drives.ephemeral import ephemeral_directories
-from objstore.drives.judge import DriveJudge
-from objstore.drives.sleep import DriveSleep
+from objstore.drive_management.monitoring.judge import DriveJudge
+from objstore.drive_management.monitoring.sleep import DriveSleep
+from objstore.drive_management.startup.ephemeral import ephemeral_directories
 from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.activity import JobActivity
-from objstore.jobs.clock_guard import TRUSTED_TIME, ClockGuard
-from objstore.jobs.gauges import DriveGauges
+from objstore.jobs.healing.repair import Repairer
 from objstore.jobs.job import Job
-from objstore.jobs.key_monitor import KeyMonitor
-from objstore.jobs.metrics_history import History
+from objstore.jobs.monitoring.clock_guard import TRUSTED_TIME, ClockGuard
+from objstore.jobs.monitoring.gauges import DriveGauges
+from objstore.jobs.monitoring.metrics_history import History
 from objstore.jobs.pauses import Pauses
-from objstore.jobs.repair import Repairer
 from objstore.jobs.runner import JobRunner
+from objstore.jobs.security.key_monitor import KeyMonitor
 from objstore.metadata.metrics import register_catalog_metrics
-from objstore.metadata.replicas.copy_status import copies_notice
-from objstore.metadata.replicas.statistics import ReplicaStatistics
+from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics
+from objstore.metadata.replicas.transfer.copy_status import copies_notice
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.host_id import HOST_ID_BYTES, new_host_id
 from objstore.model.instant import Clock, Instant
@@ -43,9 +43,11 @@ from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
+from objstore.operating_system.hung_directories import responding
 from objstore.replication.coding import block_bytes_max
 from objstore.replication.protection import Protection
-from objstore.s3.operations import require_sound_table
+from objstore.runtime.tasks import background
+from objstore.s3.routing.operations import require_sound_table
 from objstore.server.backends.interface import Backend, in_service
 from objstore.server.client_load import NodeLoad
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
@@ -59,11 +61,9 @@ from objstore.server.recorded_settings import record_settings, with_recorded_set
 from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
 from objstore.server.space import watch_space
 from objstore.server.workers.propagation import propagate_from_main, skip_at_startup
-from objstore.service.targets import TargetRegistry
+from objstore.service.targets.registry import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
 from objstore.storage.volume_probe import volume_notices
-from objstore.survey import responding
-from objstore.tasks import background
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
@@ -444,8 +444,8 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     pauses: Pauses,
     load: NodeLoad,
 ) -> ConsoleApps:
-    from objstore.admin.activity import resume_operation
-    from objstore.admin.scrub import ScrubView
+    from objstore.admin.store.jobs import resume_operation
+    from objstore.admin.store.scrub import ScrubView
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console
 

@@ -12,14 +12,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from objstore import timeouts
 from objstore.cluster.control.lease import Lease, serving_check
 from objstore.cluster.control.propagating_store import Propagate, PropagatingStore
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate, mirrored_level
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
-from objstore.drives.write_fence import write_fence
+from objstore.drive_management.write_fence import write_fence
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError
 from objstore.model.features import DATA_GOALS, LINKED_DATA, Feature
@@ -32,12 +31,13 @@ from objstore.replication.block_writer import WriteTimes
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import DamageReport, Drives
 from objstore.replication.store import DataStore
+from objstore.runtime import timeouts
+from objstore.runtime.tasks import FEW_RESTARTS, SUPERVISOR, Loop, supervised
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
 from objstore.server.recorded_settings import missing_key_protection
-from objstore.service.lost_data import LostData
+from objstore.service.object_data.lost_data import LostData
 from objstore.service.ports import Ids
-from objstore.service.writes_in_flight import InFlight
-from objstore.tasks import FEW_RESTARTS, SUPERVISOR, Loop, supervised
+from objstore.service.quotas.writes_in_flight import InFlight
 
 __all__ = [
     "Mode",
@@ -193,7 +193,7 @@ async def _is_available(control: ControlStore, feature: Feature) -> bool:
 async def _auto_encryption(process: Process, stores: Stores) -> Callable[[], bool]:
     if (is_set := stores.settings.kms.auto_encryption) or not stores.settings.cluster.join:
         return lambda: is_set
-    from objstore.membership.joining.auto_encryption import AutoEncryptionWatch  # noqa: PLC0415 - only clusters need it
+    from objstore.node_management.joining.auto_encryption import AutoEncryptionWatch  # noqa: PLC0415 - only clusters need it
 
     watch = AutoEncryptionWatch(stores.control)
     await process.start(watch.follow, is_vital=True)

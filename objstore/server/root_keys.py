@@ -1,8 +1,8 @@
 """The root keys of a node's main process: rotates them, and keeps the key files in its data directories current.
 
-A rotation is one write to the control store (`objstore.iam.root_rotation`), which every gateway follows. The files are updated
-afterwards: at once on the nodes that respond, and otherwise at a start, at the return of a drive, or with the next health report.
-A file never decides which keys a rotated store accepts, so an outdated one is harmless.
+A rotation is one write to the control store (`objstore.iam.state.root_rotation`), which every gateway follows. The files are
+updated afterwards: at once on the nodes that respond, and otherwise at a start, at the return of a drive, or with the next health
+report. A file never decides which keys a rotated store accepts, so an outdated one is harmless.
 
 Only a rotation overwrites a file with unknown keys. An operator may have edited it, so it is reported until then.
 """
@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 import structlog
 
-from objstore import timeouts
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.root_keys import (
@@ -32,18 +31,19 @@ from objstore.config.root_keys import (
     read_key_copies,
     write_key_copy,
 )
-from objstore.drives.root_key_copies import copy_problems
-from objstore.iam.root_rotation import (
+from objstore.drive_management.root_key_copies import copy_problems
+from objstore.health.diagnosis import NODE_CHECK_S, Problem
+from objstore.iam.state.root_rotation import (
     ROTATION_KEY,
     Rotation,
     open_rotation,
     pair_fingerprint,
     read_rotation,
 )
-from objstore.membership.health.diagnosis import NODE_CHECK_S, Problem
 from objstore.model.errors import InvalidArgument, OperationAborted
 from objstore.model.features import ROOT_KEY_ROTATION
 from objstore.rpc.method import Method
+from objstore.runtime import timeouts
 
 if TYPE_CHECKING:
     from objstore.cluster.peers.peers import Peers

@@ -30,9 +30,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import structlog
 
-from objstore import machine
-from objstore.child import start_launcher
-from objstore.clock import SystemClock
 from objstore.config.addresses import host_names, parse_address
 from objstore.config.oidc import role_notices
 from objstore.config.platforms import platform_notices
@@ -40,12 +37,17 @@ from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.config.sockets import bind
 from objstore.config.volumes import volume_of
-from objstore.drives.file_limit import fit_connections, raise_file_limit
-from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
+from objstore.drive_management.file_limit import fit_connections, raise_file_limit
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.health import NodeState, Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
+from objstore.operating_system import machine
+from objstore.operating_system.child_processes import start_launcher
+from objstore.operating_system.clock import SystemClock
+from objstore.operating_system.hung_directories import hangs
+from objstore.runtime.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
+from objstore.runtime.tasks import SUPERVISOR, background, supervised
 from objstore.scheduling.memory import BUDGET
 from objstore.server.banner import banner, ready_event
 from objstore.server.console.lazy import LazyConsole
@@ -70,8 +72,6 @@ from objstore.server.process.signals import (
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.workers.count import ProcessCount, choose_process_count
 from objstore.storage.scratch_folder import ScratchFolder
-from objstore.survey import hangs
-from objstore.tasks import SUPERVISOR, background, supervised
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup

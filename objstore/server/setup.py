@@ -8,7 +8,7 @@ import structlog
 from msgspec.structs import replace
 
 from objstore.admin.principal import AdminPrincipal
-from objstore.iam.records import account_id_of, account_named
+from objstore.iam.state.records import account_id_of, account_named
 from objstore.model.errors import ObjstoreError, UpgradeIncomplete
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
@@ -19,7 +19,7 @@ from objstore.server.initial_buckets import retrying
 from objstore.server.jobs import restore_windows
 from objstore.server.request_path import Process, RequestPath
 from objstore.server.setup_monitor import SetupMonitor
-from objstore.service.permits import Permits
+from objstore.service.access.permits import Permits
 from objstore.service.ports import Call
 from objstore.service.snapshots.schedules import Schedules
 from objstore.setup.file import Setup

@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 from typing import Final
 
-from objstore.clock import SystemClock
 from objstore.config.sources import load_settings
 from objstore.observability.logs import configure_logs
+from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
 from objstore.setup.file import Setup, SetupError, load_setup
 from objstore.setup.plan import Plan

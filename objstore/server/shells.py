@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["PosixShell", "usual_shell"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from objstore.consensus import ReplicaId
-from objstore.jobs.gauges import DriveGauges
+from objstore.jobs.monitoring.gauges import DriveGauges
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import DriveId
 from objstore.model.plural import counted

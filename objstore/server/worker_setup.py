@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from objstore.drives.published import published_directories
+from objstore.drive_management.published import published_directories
 from objstore.replication.locations import DamageReport
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage

@@ -12,7 +12,7 @@ import msgspec
 
 from objstore.model.changes import Actor, Cause
 from objstore.model.charges import SourceAddress
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import (
@@ -28,7 +28,7 @@ from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import BucketRecord, Identity, ObjectVersion, Tags
 from objstore.policy.author import Author
 from objstore.policy.source_ip import VIA
-from objstore.s3.auth_context import AuthorizationContext
+from objstore.s3.authorization.auth_context import AuthorizationContext
 from objstore.s3.configurations import LOGGED
 from objstore.s3.configurations.kind import Configuration
 from objstore.s3.request import S3Request

@@ -9,7 +9,8 @@ deletion. The drop is the commit point. It is rejected if a concurrent delete fo
 partition, and a dropped one accepts no writes. After the drop the name can only be removed, and only from this bucket, never from
 a later bucket of the same name. From feature level 4, the drop takes as many commands as the remaining rows need.
 
-A spread bucket has the same mark, but its partitions are fenced and dropped as `objstore.service.spread_deletion` describes.
+A spread bucket has the same mark, but its partitions are fenced and dropped as
+`objstore.service.bucket_partitions.spread_deletion` describes.
 
 Every process caches records until the control store changes (`objstore.cluster.control.cache`).
 """
@@ -41,7 +42,7 @@ from objstore.metadata.state_machine.commands import (
     PurgeTombstones,
     ReopenShard,
 )
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import FROM_END
 from objstore.model.errors import (
     BucketNotEmpty,
@@ -54,10 +55,10 @@ from objstore.model.instant import Instant
 from objstore.model.names import BucketId, BucketName, CanonicalId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
-from objstore.service.bucket_versioning import BucketVersioning
+from objstore.service.bucket_partitions.purges import purge
+from objstore.service.bucket_partitions.spread_deletion import SpreadDeletion
+from objstore.service.bucket_partitions.versioning import BucketVersioning
 from objstore.service.ports import Ids
-from objstore.service.purges import purge
-from objstore.service.spread_deletion import SpreadDeletion
 
 __all__ = ["BUCKETS", "BUCKETS_AT_ONCE", "BucketRegistry", "configuration_prefix", "read_buckets"]
 

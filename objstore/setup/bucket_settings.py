@@ -11,23 +11,28 @@ import msgspec
 from msgspec.structs import replace
 
 from objstore.config.quantities import format_duration
+from objstore.model.buckets.snapshots import check_schedule_name
 from objstore.model.changes import FeedSettings
 from objstore.model.errors import MalformedXml
-from objstore.model.lifecycle import Lifecycle, MinimumSize
+from objstore.model.lifecycle.rules import Lifecycle, MinimumSize
 from objstore.model.objects import BucketRecord, Tags, Versioning
-from objstore.model.snapshots import check_schedule_name
 from objstore.model.stored_form import CompressionSetting
-from objstore.s3 import xml
-from objstore.s3.aws_json import from_json, to_json
 from objstore.s3.configurations import KINDS
+from objstore.s3.configurations.aws_json import from_json, to_json
 from objstore.s3.configurations.change_feed import CHANGE_FEED
+from objstore.s3.configurations.inventory import (
+    INVENTORY_DOCUMENT,
+    Inventory,
+    InventoryInput,
+    check_inventory_id,
+)
 from objstore.s3.configurations.kind import Configuration, ConfigurationKind
 from objstore.s3.configurations.lifecycle import LIFECYCLE, parse_minimum_size
 from objstore.s3.configurations.notification import NOTIFICATION, NotificationRequest
 from objstore.s3.inputs import PutBucketVersioningInput
-from objstore.s3.inventory import INVENTORY_DOCUMENT, Inventory, InventoryInput, check_inventory_id
-from objstore.s3.tagging import tag_set_of
-from objstore.service.inventory import require_format
+from objstore.s3.objects.tagging import tag_set_of
+from objstore.s3.syntax import xml
+from objstore.service.reports.inventory import require_format
 from objstore.service.snapshots.schedules import Schedule, check_schedules
 from objstore.setup import schema, values
 from objstore.setup.store import Store

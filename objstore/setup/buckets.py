@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import asdict, replace
 
-from objstore.iam.principals import PrincipalIds
+from objstore.iam.state.principals import PrincipalIds
 from objstore.model.errors import MalformedPolicy, NoSuchBucket
 from objstore.model.key_ids import key_name, names_default_key
 from objstore.model.names import BucketId, BucketName, is_bucket_name

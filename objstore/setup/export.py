@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from itertools import count
 from typing import Any, Final
 
-from objstore.iam.principals import PrincipalIds
-from objstore.iam.records import Kind
-from objstore.model.warehouse import is_warehouse
+from objstore.iam.state.principals import PrincipalIds
+from objstore.iam.state.records import Kind
+from objstore.model.buckets.warehouse import is_warehouse
 from objstore.setup.bucket_settings import SETTINGS, read_setting, show_settings
 from objstore.setup.records import SECTIONS, Records
 from objstore.setup.store import Store

@@ -22,8 +22,8 @@ import msgspec
 
 from objstore.config.sources import first_line
 from objstore.config.text import decode, name_odd_character, plain, unquoted
-from objstore.s3.aws_json import unique_members
-from objstore.s3.public_policies import ACCESS_LEVELS, public_policy
+from objstore.s3.authorization.public_policies import ACCESS_LEVELS, public_policy
+from objstore.s3.configurations.aws_json import unique_members
 from objstore.setup.problems import Problems, SetupError
 from objstore.setup.schema import BucketPolicy, Document, SecretSource, SetupFile
 

@@ -9,14 +9,15 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from objstore.iam.attachments import check_inline_size
 from objstore.iam.call import IamCall
+from objstore.iam.entities.attachments import check_inline_size
+from objstore.iam.entities.managed_policies import VERSIONS_MAX, managed_policy_text
+from objstore.iam.entities.users import check_access_key, new_id, with_secret, with_status
 from objstore.iam.errors import ConcurrentModification
-from objstore.iam.managed import VERSIONS_MAX, managed_policy_text
 from objstore.iam.parameters import Parameters
 from objstore.iam.reconciliation import reconcile
-from objstore.iam.record_store import CODECS
-from objstore.iam.records import (
+from objstore.iam.state.record_store import CODECS
+from objstore.iam.state.records import (
     AccessKey,
     Entity,
     Kind,
@@ -25,7 +26,6 @@ from objstore.iam.records import (
     ServiceAccount,
     item_key,
 )
-from objstore.iam.users import check_access_key, new_id, with_secret, with_status
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.objects import Tags
 from objstore.setup import schema

@@ -13,7 +13,7 @@ import msgspec
 from objstore.cluster.control.keys import SETUP_KEY, SETUP_LOCK_KEY, SETUP_MARKS, SETUP_STARTS
 from objstore.cluster.control.store import VALUE_BYTES_MAX, ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
-from objstore.iam.sealing import Sealer
+from objstore.iam.state.sealing import Sealer
 from objstore.model.errors import OperationAborted, Unavailable
 from objstore.model.plural import counted
 from objstore.model.versioned import RecordCodec

@@ -6,9 +6,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from objstore.iam.directory import Directory
-from objstore.iam.records import AccessKey, Entity, ManagedPolicy, ServiceAccount
-from objstore.iam.users import new_key
+from objstore.iam.entities.users import new_key
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.records import AccessKey, Entity, ManagedPolicy, ServiceAccount
 from objstore.policy.intersection import intersection
 from objstore.setup.records import DENY_ALL, Records
 

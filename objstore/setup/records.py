@@ -10,9 +10,9 @@ from typing import Any, Final
 
 import msgspec
 
-from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
-from objstore.iam.record_store import CODECS
-from objstore.iam.records import Entity, Kind, ManagedPolicy, ServiceAccount, item_key
+from objstore.iam.state.builtin_policies import READY_MADE, READY_MADE_ARN
+from objstore.iam.state.record_store import CODECS
+from objstore.iam.state.records import Entity, Kind, ManagedPolicy, ServiceAccount, item_key
 from objstore.model.instant import MS_PER_SECOND
 from objstore.setup import schema
 from objstore.setup.problems import Conflict

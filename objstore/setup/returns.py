@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from objstore.iam.records import Entity, Kind, ServiceAccount
+from objstore.iam.state.records import Entity, Kind, ServiceAccount
 from objstore.model.plural import counted
 from objstore.setup.file import Setup
 from objstore.setup.plan import KeyPair, Plan

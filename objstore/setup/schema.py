@@ -8,8 +8,8 @@ from typing import Annotated, Any, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct, field
 
-from objstore.iam.attachments import ATTACHED_MAX
-from objstore.iam.users import GROUPS_MAX
+from objstore.iam.entities.attachments import ATTACHED_MAX
+from objstore.iam.entities.users import GROUPS_MAX
 
 ROOT_USER: Final = ":root"
 """The `user` of root's service accounts. No user can have this name."""

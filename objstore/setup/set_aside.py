@@ -12,8 +12,8 @@ from enum import Enum
 from functools import partial
 from typing import Any, Final
 
-from objstore.iam.record_store import CODECS, set_aside_key
-from objstore.iam.records import Kind
+from objstore.iam.state.record_store import CODECS, set_aside_key
+from objstore.iam.state.records import Kind
 from objstore.setup.plan import Stage, Step
 from objstore.setup.store import Store
 

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from objstore.iam.records import Kind
+from objstore.iam.state.records import Kind
 from objstore.model.errors import NotImplementedByStore, ObjstoreError
 from objstore.model.key_ids import key_name
 from objstore.policy.principals import renamed

@@ -7,17 +7,17 @@ from dataclasses import dataclass
 
 from objstore.cluster.control.store import ControlStore
 from objstore.encryption.key_service import KeyService
-from objstore.iam.directory import Directory
+from objstore.iam.state.directory import Directory
 from objstore.model.objects import BucketRecord
 from objstore.policy.caller import Caller
-from objstore.service.buckets import BucketService
-from objstore.service.configurations import ConfigurationService
-from objstore.service.inventory import InventoryService
+from objstore.service.buckets.operations import BucketService
+from objstore.service.configurations.operations import ConfigurationService
 from objstore.service.pitr.window import RestoreWindows
 from objstore.service.ports import Call, Handler
 from objstore.service.registry import BucketRegistry
+from objstore.service.reports.inventory import InventoryService
 from objstore.service.snapshots.schedules import Schedules
-from objstore.service.targets import TargetRegistry
+from objstore.service.targets.registry import TargetRegistry
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.iam.record_store import set_aside_key
+from objstore.iam.state.record_store import set_aside_key
 from objstore.model.versioned import RecordCodec
 from objstore.setup.plan import Plan, Stage, Step
 from objstore.setup.store import Store

@@ -24,10 +24,10 @@ from typing import Final, TypeVar
 
 import apsw
 
-from objstore import machine
-from objstore.free_space import NO_ROOM, space_of
-from objstore.machine.filesystems import is_zfs
 from objstore.model.limits import KIB, MIB
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import NO_ROOM, space_of
+from objstore.operating_system.machine.filesystems import is_zfs
 
 __all__ = ["BALLAST_BYTES", "SUFFIX", "BallastFile", "open_with_ballast"]
 

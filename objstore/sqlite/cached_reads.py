@@ -14,8 +14,8 @@ from typing import Any, Final
 
 import apsw
 
-from objstore import machine
-from objstore.machine import PageCacheReader, read_into
+from objstore.operating_system import machine
+from objstore.operating_system.machine import PageCacheReader, read_into
 from objstore.sqlite.overlay import is_view
 from objstore.sqlite.python_vfs import PythonVfs
 

@@ -29,10 +29,10 @@ from typing import Final
 
 import apsw
 
-from objstore import machine
-from objstore.free_space import space_of
-from objstore.machine import descriptors_of, sync_directory
 from objstore.model.errors import InvariantError, UnknownFormat
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import space_of
+from objstore.operating_system.machine import descriptors_of, sync_directory
 from objstore.sqlite.full_errors import FullErrorTranslator
 from objstore.sqlite.overlay import is_overlaid, overlaid, vfs_of
 from objstore.sqlite.wal_index import (

@@ -21,8 +21,8 @@ import apsw
 import structlog
 from msgspec import Struct, field
 
-from objstore import machine
 from objstore.model.errors import UnknownFormat, check
+from objstore.operating_system import machine
 from objstore.sqlite.file import sync_directory
 from objstore.sqlite.full_errors import FullErrorTranslator
 

@@ -26,8 +26,8 @@ from typing import Final, NamedTuple
 
 import apsw
 
-from objstore import machine
 from objstore.model.limits import MIB
+from objstore.operating_system import machine
 from objstore.sqlite.file import descriptors_of
 from objstore.sqlite.wal_index import IN_MEMORY
 

@@ -16,8 +16,8 @@ from typing import Final
 
 import apsw
 
-from objstore import machine
-from objstore.free_space import NO_ROOM, note_exhausted
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import NO_ROOM, note_exhausted
 from objstore.sqlite.wal_frames import wal_frames
 
 __all__ = ["FullAtSyncError", "FullErrorTranslator"]

@@ -15,7 +15,7 @@ from secrets import token_hex
 from threading import Event, Thread
 from typing import Final
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["offer_index", "offered_indexes", "remove_sockets"]
 

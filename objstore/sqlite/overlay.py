@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import apsw
 
-from objstore.free_space import NO_ROOM, space_of
+from objstore.operating_system.free_space import NO_ROOM, space_of
 
 __all__ = ["is_overlaid", "is_view", "overlaid", "overlay", "vfs_of"]
 

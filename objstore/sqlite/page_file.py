@@ -10,8 +10,8 @@ from typing import Final
 
 import apsw
 
-from objstore import machine
 from objstore.model.limits import KIB, MIB
+from objstore.operating_system import machine
 from objstore.sqlite.overlay import is_view
 from objstore.sqlite.page_watch import PageWatch
 

@@ -20,8 +20,8 @@ from typing import Final, TypeAlias
 
 import apsw
 
-from objstore import machine
 from objstore.model.limits import MIB
+from objstore.operating_system import machine
 
 __all__ = ["PageWatch", "watched"]
 

@@ -10,7 +10,8 @@ import threading
 from pathlib import Path
 from time import monotonic, thread_time
 
-from objstore import machine, timeouts
+from objstore.operating_system import machine
+from objstore.runtime import timeouts
 
 __all__ = ["ReadWaits", "ThreadProgress"]
 

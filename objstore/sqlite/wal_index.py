@@ -34,9 +34,9 @@ from weakref import WeakValueDictionary, finalize
 
 import apsw
 
-from objstore import machine
-from objstore.free_space import NO_ROOM
-from objstore.machine.filesystems import shared_folder_type
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import NO_ROOM
+from objstore.operating_system.machine.filesystems import shared_folder_type
 from objstore.sqlite.index_socket import offer_index, offered_indexes, remove_sockets
 
 __all__ = [

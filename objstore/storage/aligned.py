@@ -17,9 +17,9 @@ import ctypes
 from threading import Lock
 from typing import Any, Final
 
-from objstore import machine
 from objstore.model.errors import check
 from objstore.model.limits import KIB, MIB
+from objstore.operating_system import machine
 from objstore.storage.format import Buffer
 
 __all__ = ["ALIGNMENT_BYTES", "BUFFERS", "AlignedBuffers", "is_aligned"]

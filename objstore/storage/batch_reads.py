@@ -9,8 +9,8 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from objstore import machine
 from objstore.model.errors import Corrupt, ShardMissing
+from objstore.operating_system import machine
 from objstore.storage.direct_reads import DirectReads
 from objstore.storage.drive import Depth, Reading, ShardRequest
 from objstore.storage.format import PREFIX_BYTES, ShardId, directory_name

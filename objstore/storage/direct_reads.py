@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.storage.format import Buffer, ShardHeader, ShardId
 from objstore.storage.new_files import NO_DIRECT_IO
 from objstore.storage.open_shards import read_once, read_whole, verify_all

@@ -16,11 +16,11 @@ from tempfile import TemporaryFile
 from time import monotonic
 from typing import Final
 
-from objstore import machine
-from objstore.free_space import EXHAUSTED, NO_ROOM, space_of
 from objstore.model.errors import StorageFull
 from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import EXHAUSTED, NO_ROOM, space_of
 from objstore.storage.drive import DriveUsage
 from objstore.storage.layout import SHARDS_NAME, TMP_NAME
 

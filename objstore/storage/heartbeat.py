@@ -16,9 +16,10 @@ from threading import Event, Lock
 from time import monotonic, sleep
 from typing import Final
 
-from objstore import machine, timeouts
+from objstore.operating_system import machine
+from objstore.runtime import timeouts
+from objstore.runtime.tasks import supervised_thread
 from objstore.storage.layout import HEARTBEAT_NAME
-from objstore.tasks import supervised_thread
 
 __all__ = ["Heartbeat", "clear_heartbeat", "is_beating"]
 

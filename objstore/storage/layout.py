@@ -38,17 +38,17 @@ from typing import Final
 import msgspec
 import xxhash
 
-from objstore import machine
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, role_of
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId, is_bucket_name
 from objstore.model.system_entries import is_sidecar, is_system_entry
+from objstore.operating_system import machine
+from objstore.operating_system.hung_directories import HANGS, hangs
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.format import DIRECTORIES_COUNT, ShardId, directory_name
 from objstore.storage.publish import create_directory, create_file, replace_file, sync_directory
 from objstore.storage.system import SYSTEM, System
-from objstore.survey import HANGS, hangs
 
 __all__ = [
     "BOOTSTRAP_NAME",

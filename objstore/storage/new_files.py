@@ -10,9 +10,9 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
-from objstore import machine
-from objstore.machine.filesystems import is_copy_on_write, is_zfs, syncs_as_a_whole
 from objstore.model.limits import KIB
+from objstore.operating_system import machine
+from objstore.operating_system.machine.filesystems import is_copy_on_write, is_zfs, syncs_as_a_whole
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.format import Buffer
 from objstore.storage.layout import TMP_NAME

@@ -19,9 +19,9 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
-from objstore import machine
 from objstore.model.errors import CorruptShard
 from objstore.model.limits import KIB, MIB
+from objstore.operating_system import machine
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS
 from objstore.storage.format import (
     CHUNK_BYTES,

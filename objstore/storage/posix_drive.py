@@ -23,12 +23,14 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from objstore import machine, timeouts, tracing
-from objstore.free_space import NO_ROOM
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import NO_ROOM
+from objstore.runtime import timeouts, tracing
+from objstore.runtime.threads import ThreadCall, Threads
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import (
     Depth,
@@ -50,7 +52,6 @@ from objstore.storage.system import SYSTEM, System
 from objstore.storage.trash_lock import lock_for_purge
 from objstore.storage.verdict import DriveReport
 from objstore.storage.volume_probe import NO_LOCKS, probe_volume
-from objstore.threads import ThreadCall, Threads
 
 __all__ = ["DriveSettings", "PosixDrive", "is_served"]
 

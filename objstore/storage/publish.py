@@ -14,7 +14,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.storage.system import NO_LINKS, SYSTEM, System
 
 __all__ = ["create_directory", "create_file", "give_name", "replace_file", "sync_directory"]

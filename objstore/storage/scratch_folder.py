@@ -10,8 +10,8 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
-from objstore import machine
 from objstore.model.startup import StartupError
+from objstore.operating_system import machine
 
 __all__ = ["ScratchFolder"]
 

@@ -33,8 +33,6 @@ from typing import Final
 
 import msgspec
 
-from objstore import machine
-from objstore.free_space import NO_ROOM
 from objstore.model.errors import (
     Corrupt,
     CorruptShard,
@@ -48,6 +46,8 @@ from objstore.model.instant import Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.system_entries import is_system_entry
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import NO_ROOM
 from objstore.storage.batch_reads import read_batch
 from objstore.storage.direct_reads import DirectReads
 from objstore.storage.drive import Depth, DriveUsage, NamePage, Reading, ShardLink, ShardRequest

@@ -11,10 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from objstore.free_space import EXHAUSTED, note_exhausted
 from objstore.model.errors import StorageFull
 from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
+from objstore.operating_system.free_space import EXHAUSTED, note_exhausted
 from objstore.storage.drive import DriveUsage
 from objstore.storage.headroom import full_error, usage_of
 from objstore.storage.trash import Trash

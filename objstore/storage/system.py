@@ -14,7 +14,7 @@ from pathlib import Path
 from tempfile import mkstemp
 from typing import Final
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.storage.format import Buffer
 
 __all__ = ["FAILURES", "NO_LINKS", "SYSTEM", "System"]

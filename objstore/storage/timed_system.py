@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from time import perf_counter
 
-from objstore.model.histogram import Histogram
+from objstore.model.reports.histogram import Histogram
 from objstore.storage.system import System
 
 __all__ = ["TimedSystem"]

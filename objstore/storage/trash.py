@@ -18,8 +18,8 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
-from objstore import machine
 from objstore.model.instant import Instant
+from objstore.operating_system import machine
 from objstore.storage.layout import TRASH_NAME, files_in, remove_folder
 from objstore.storage.origins import Origins
 from objstore.storage.system import System

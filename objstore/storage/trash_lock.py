@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["lock_folder", "lock_for_purge", "suspend_purge"]
 

@@ -13,7 +13,7 @@ import msgspec
 
 from objstore.model.drive_roles import DATA_ROLE, role_of
 from objstore.model.names import DriveId
-from objstore.timeouts import Timeouts
+from objstore.runtime.timeouts import Timeouts
 
 __all__ = [
     "REPORT_DELAY_S",

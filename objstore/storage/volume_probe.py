@@ -9,9 +9,13 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from objstore import machine
-from objstore.machine.filesystems import locks_exclude, shared_folder_type, zfs_pool
 from objstore.model.errors import DriveUnavailable
+from objstore.operating_system import machine
+from objstore.operating_system.machine.filesystems import (
+    locks_exclude,
+    shared_folder_type,
+    zfs_pool,
+)
 from objstore.sqlite.wal_index import IN_MEMORY, WITHOUT_LOCKS
 from objstore.storage.layout import PROBE_NAME, TMP_NAME
 from objstore.storage.system import NO_LINKS

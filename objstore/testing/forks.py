@@ -23,7 +23,7 @@ from pathlib import Path
 from time import sleep
 from typing import Final, Protocol
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.testing.aws_sessions import read_ahead
 from objstore.testing.process.fork_server import WIRE_INTEGER, is_same_user
 from objstore.testing.program import command_line, inherited_environment

@@ -12,7 +12,7 @@ import socket
 from collections import deque
 from typing import Final
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["free_port", "give_back"]
 

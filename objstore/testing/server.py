@@ -27,7 +27,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.testing.arrangements import Arrangements
 from objstore.testing.aws_environment import aws_environment, only_variables
 from objstore.testing.aws_sessions import new_session, read_ahead

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["CLOSED_IN_CHILDREN", "ServerLink", "ServerSilent"]
 

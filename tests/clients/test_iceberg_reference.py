@@ -20,7 +20,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall

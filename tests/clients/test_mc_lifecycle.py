@@ -7,8 +7,8 @@ import json
 import pytest
 
 from objstore.cli.admin.lifecycle_file import read_rule_file
-from objstore.s3 import xml
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
+from objstore.s3.syntax import xml
 from objstore.testing import S3Server
 from tests import needs
 from tests.clients.test_minio_tools import Mc

@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from objstore.cli.cluster.backup_source import RemoteCluster
-from objstore.clock import SystemClock
 from objstore.config.cluster_secret import read_secret_file
-from objstore.drives.last_backup import write_last_backup
-from objstore.model.backup_result import BackupResult
+from objstore.drive_management.last_backup import write_last_backup
+from objstore.model.reports.backup_result import BackupResult
 from objstore.model.startup import StartupError
+from objstore.operating_system.clock import SystemClock
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release
 from tests.kit.waiting import wait_until
 from tests.needs import require

@@ -9,7 +9,7 @@ from typing import get_args
 import msgspec
 import pytest
 
-from objstore.iam.record_store import Record as IamRecord
+from objstore.iam.state.record_store import Record as IamRecord
 from objstore.metadata.state_machine.commands import (
     AnyCommand,
     Command,
@@ -18,7 +18,7 @@ from objstore.metadata.state_machine.commands import (
     SnapshotDropped,
 )
 from objstore.metadata.state_machine.records import Outcome
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import LogState
 from objstore.model.features import FEATURES, feature_of, gated_fields
 from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Part, Upload

@@ -15,8 +15,8 @@ from objstore.cluster.control.proxy_store import ControlStoreProxy, register_con
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change
-from objstore.cluster.etcd.server_pool import EtcdSettings
-from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.config.control_address import EtcdSettings
+from objstore.etcd.client.store import EtcdControlStore
 from objstore.model.errors import InvariantError
 from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.fakes.followed import following

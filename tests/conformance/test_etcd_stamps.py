@@ -9,8 +9,8 @@ from contextlib import aclosing
 import pytest
 
 from objstore.cluster.control.store import Precondition, Stamp
-from objstore.cluster.etcd.server_pool import EtcdSettings
-from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.config.control_address import EtcdSettings
+from objstore.etcd.client.store import EtcdControlStore
 from objstore.model.errors import HistoryForgotten
 
 pytestmark = pytest.mark.system

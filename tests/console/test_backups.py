@@ -9,9 +9,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from objstore.clock import SystemClock
-from objstore.drives.last_backup import encode_time, write_last_backup
-from objstore.model.backup_result import BackupResult
+from objstore.drive_management.last_backup import encode_time, write_last_backup
+from objstore.model.reports.backup_result import BackupResult
+from objstore.operating_system.clock import SystemClock
 from objstore.storage.layout import LAST_BACKUP_NAME
 from objstore.testing import S3Server
 from objstore.testing.ports import free_port, give_back

@@ -26,11 +26,11 @@ MAY_GROW = {
 """By a part of the statement's text."""
 
 NOT_RUN = {
-    "integrity.backup.": _CHECK,
-    "metadata.replicas.replay.": _CHECK,
+    "backup.": _CHECK,
+    "metadata.replicas.inspection.replay.": _CHECK,
     "integrity.database_check.": _CHECK,
-    "membership.recovery.catalog_copies.": "Only `cluster recover` runs it. It copies a whole partition into a closed file.",
-    "metadata.replicas.unapplied.": _CHECK,
+    "node_management.recovery.catalog_copies.": "Only `cluster recover` runs it. It copies a whole partition into a closed file.",
+    "metadata.replicas.inspection.unapplied.": _CHECK,
     "metadata.sqlite.extent_owners.": _CHECK,
     "metadata.sqlite.row_scan.": _CHECK,
     "metadata.sqlite.statements.COMPLETED_OF_SIZE": _DAMAGED,
@@ -44,7 +44,7 @@ NOT_RUN = {
     "metadata.sqlite.final_damage.": "It reads the schema.",
     "metadata.sqlite.packed_records.triggers": _TRIGGER,
     "metadata.sqlite.row_changes._triggers": _TRIGGER,
-    "drives.write_fence.": "It reads one row for each partition.",
+    "drive_management.write_fence.": "It reads one row for each partition.",
     "integrity.scrub.rows.detach_inline": "It updates one damaged row by its primary key.",
     "integrity.scrub.rows.write_row": "It updates one damaged row by its primary key.",
 }

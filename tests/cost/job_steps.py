@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
-from objstore.clock import SystemClock
+from objstore.jobs.healing.rebuild import mark_for_rebuild
 from objstore.jobs.job import Job, JobState
-from objstore.jobs.rebuild import mark_for_rebuild
-from objstore.jobs.rewrap import start_rewrap
-from objstore.membership.local.drive_rollback import RollbackCheck
+from objstore.jobs.security.rewrap import start_rewrap
 from objstore.metadata.state_machine.commands import DropSnapshot
-from objstore.service.lost_data import LostData
+from objstore.node_management.local.drive_rollback import RollbackCheck
+from objstore.operating_system.clock import SystemClock
+from objstore.service.object_data.lost_data import LostData
 from tests.cost.filled_store import FilledStore
 from tests.cost.meter import Meter
 from tests.model.clock import DAY, iso_time
@@ -56,7 +56,9 @@ def _request_work(store: FilledStore) -> None:
     store.admin("PUT", "compression/bucket", bucket="versioned", mode="on")
     store.admin("POST", "compression/job", bucket="versioned")
     store.run(mark_for_rebuild(control, next(iter(store.backend.drives))))
-    store.patch.setattr("objstore.jobs.rebalance.is_balanced", lambda *_: asyncio.to_thread(bool))
+    store.patch.setattr(
+        "objstore.jobs.healing.rebalance.is_balanced", lambda *_: asyncio.to_thread(bool)
+    )
     monotonic_s = SystemClock.monotonic_s
     store.patch.setattr(SystemClock, "monotonic_s", lambda clock: monotonic_s(clock) + 86_400)
     store.clock.advance(3_600_000)

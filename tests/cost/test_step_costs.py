@@ -18,8 +18,8 @@ from typing import get_args
 import pytest
 
 import objstore
+from objstore.jobs.cleanup.sweep import SweepSettings
 from objstore.jobs.job import Job
-from objstore.jobs.sweep import SweepSettings
 from objstore.metadata.routing import RoutedCatalog
 from objstore.metadata.state_machine.commands import AnyCommand
 from tests.cost import catalog_calls, job_steps, replica_steps
@@ -38,12 +38,12 @@ SLACK_STEPS = 50
 _KNOWN_SCAN = "AS counted FROM shards"
 BATCH_LIMITS = {
     "objstore.integrity.scrub.rows._ROWS_MAX": 40,
-    "objstore.jobs.compress.SAVE_S": 0.0,
-    "objstore.jobs.compress.PAGE_VERSIONS": 100,
+    "objstore.jobs.buckets.compress.SAVE_S": 0.0,
+    "objstore.jobs.buckets.compress.PAGE_VERSIONS": 100,
     "objstore.jobs.job.COUNTED_MAX": 100,
-    "objstore.jobs.partition_walk.SLICE_ROWS": 50,
-    "objstore.jobs.pitr.STEP_S": 0.0,
-    "objstore.jobs.rewrap.PAGE_ITEMS": 100,
+    "objstore.jobs.healing.partition_walk.SLICE_ROWS": 50,
+    "objstore.jobs.buckets.pitr.STEP_S": 0.0,
+    "objstore.jobs.security.rewrap.PAGE_ITEMS": 100,
     "objstore.metadata.listing._REACH_MAX": 100,
     "objstore.metadata.sqlite.list_cursor.SCANS_PER_TURN": 1,
     "objstore.metadata.replicas.log.LOADED_BYTES": 10_000,
@@ -57,7 +57,7 @@ BATCH_LIMITS = {
     "objstore.metadata.state_machine.snapshots.DROPPED_ENTRIES_MAX": 50,
     "objstore.metadata.state_machine.tombstones._PRUNED_ROWS_MAX": 100,
     "objstore.service.compression.sharing._PAGE_ROWS": 50,
-    "objstore.service.inventory_rows._PAGE": 100,
+    "objstore.service.reports.inventory_rows._PAGE": 100,
     "objstore.service.pitr.history.PAGE_ROWS": 100,
 }
 """Limits that the small store would not reach. Lowering them is quicker than filling larger stores."""
@@ -75,8 +75,8 @@ def lower_limits(patch: pytest.MonkeyPatch) -> None:
         for path, module in list(sys.modules.items()):
             if path.startswith("objstore.") and vars(module).get(name) is original:
                 patch.setattr(module, name, limit)
-    patch.setattr("objstore.jobs.lifecycle.LifecycleJob.page_size", 100)
-    patch.setattr("objstore.jobs.lifecycle.LifecycleJob._due.__defaults__", (100,))
+    patch.setattr("objstore.jobs.lifecycle.due_actions.LifecycleJob.page_size", 100)
+    patch.setattr("objstore.jobs.lifecycle.due_actions.LifecycleJob._due.__defaults__", (100,))
     patch.setattr("objstore.server.jobs.SweepSettings", partial(SweepSettings, slice_rows=50))
     # After a slow step, the scrub polls during its pause, and each poll would count as a pause.
     patch.setattr("objstore.integrity.scrub.throttle._POLL_S", float("inf"))

@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 import pytest
 
-from objstore.integrity.backup.manifest import MANIFEST_NAME
-from objstore.integrity.backup.unfinished import MARKER_NAME
+from objstore.backup.manifest import MANIFEST_NAME
+from objstore.backup.shards.unfinished import MARKER_NAME
 from tests.kit.contents import noise
 from tests.kit.machines.backup_steps import FORMS, back_up, restore_into, restore_words, tiny_store
 from tests.kit.machines.fork_server import run_program

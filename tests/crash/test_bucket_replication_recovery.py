@@ -12,9 +12,9 @@ from random import Random
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.restore import restore_backup
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.restoring.restore import restore_backup
 from objstore.testing import S3Server
 from tests.kit.clients.bucket_replication import (
     admin,

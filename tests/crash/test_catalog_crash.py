@@ -13,7 +13,6 @@ from pathlib import Path
 import apsw
 import pytest
 
-from objstore import machine
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite.reader import CatalogReader
@@ -22,6 +21,7 @@ from objstore.metadata.stores import CatalogStore
 from objstore.metadata.unreplicated import writer as log_driver
 from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.errors import DriveUnavailable, StorageFull
+from objstore.operating_system import machine
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 CHILD = Path(__file__).with_name("catalog_child.py")

@@ -47,8 +47,12 @@ PROBES = (
 
 def full_size(tuned):
     """Return the tuning with short job intervals, and without the small layout, which the samples do not have."""
-    names = ("lifecycle.LifecycleJob", "transitions.TransitionJob", "rewrap.RewrapJob")
-    names += ("compress.CompressionJob",)
+    names = (
+        "lifecycle.due_actions.LifecycleJob",
+        "lifecycle.transitions.TransitionJob",
+        "security.rewrap.RewrapJob",
+        "buckets.compress.CompressionJob",
+    )
     jobs = {f"objstore.jobs.{name}.interval_s": 0.1 for name in names}
     return {name: value for name, value in tuned.items() if name not in SMALL} | jobs
 

@@ -9,11 +9,11 @@ from dataclasses import replace
 import pytest
 from structlog.testing import capture_logs
 
-from objstore.cluster.etcd import maintenance
-from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.membership import entry_of, list_members, step_down
-from objstore.cluster.etcd.messages import StatusReply
-from objstore.cluster.etcd.program import find_program
+from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.membership import entry_of, list_members, step_down
+from objstore.etcd.client.messages import StatusReply
+from objstore.etcd.member import maintenance
+from objstore.etcd.member.program import find_program
 from tests.kit.machines.etcd_nodes import EtcdNodes
 from tests.kit.waiting import until
 

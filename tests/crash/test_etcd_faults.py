@@ -11,10 +11,10 @@ import pytest
 
 from objstore.cluster.control.store import Precondition
 from objstore.cluster.control.view import ControlView
-from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusReply
-from objstore.cluster.etcd.server_pool import EtcdSettings, EtcdTls
-from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.config.control_address import EtcdSettings, EtcdTls
+from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.messages import DeleteReply, MembersReply, StatusReply
+from objstore.etcd.client.store import EtcdControlStore
 from objstore.model.errors import ControlStoreUnfit, HistoryForgotten, Unavailable
 from objstore.testing.ports import free_port
 from tests.kit.clients.certificates import make_certificates
@@ -254,7 +254,7 @@ def test_a_store_that_went_back_in_time_is_noticed_by_a_watch(server):
 
 def test_a_list_over_a_compaction_shows_one_revision(server, monkeypatch):
     """A listing that lost its revision between two pages begins again instead of mixing two states."""
-    monkeypatch.setattr("objstore.cluster.etcd.store.PAGE_ITEMS", 3)
+    monkeypatch.setattr("objstore.etcd.client.store.PAGE_ITEMS", 3)
 
     async def scenario():
         async with opened(server) as store:

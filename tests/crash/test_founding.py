@@ -12,10 +12,10 @@ import random
 import pytest
 
 from objstore.cluster.control.cluster_id import join_cluster
-from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.membership import list_members
-from objstore.cluster.etcd.program import find_program
-from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.membership import list_members
+from objstore.etcd.client.store import EtcdControlStore
+from objstore.etcd.member.program import find_program
 from objstore.model.errors import Unavailable
 from tests.kit.fakes.followed import following
 from tests.kit.machines.etcd_nodes import EtcdNodes

@@ -27,10 +27,10 @@ TUNED = {
     **few_partitions(8),
     **FEW_FOLDERS,
     **BUSY_MACHINE,
-    "objstore.cluster.etcd.local_member.RETRY_MAX_S": 2.0,
-    "objstore.membership.control.etcd_members._LOOK_S": 1.0,
-    "objstore.jobs.rebalance._IDLE_S": 0.5,
-    "objstore.membership.joining.join._LONE_START_S": 0.5,
+    "objstore.etcd.member.local_member.RETRY_MAX_S": 2.0,
+    "objstore.etcd.member_selection._LOOK_S": 1.0,
+    "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
+    "objstore.node_management.joining.join._LONE_START_S": 0.5,
 }
 
 

@@ -14,18 +14,20 @@ from functools import partial
 import pytest
 from structlog.testing import capture_logs
 
-from objstore import machine
-from objstore.cluster.etcd import etcd_process, local_member, maintenance, member_ports
-from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.initial_members import MemberState, NodeAddress
-from objstore.cluster.etcd.membership import list_members
-from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusReply
-from objstore.cluster.etcd.program import EtcdProgram, find_program
-from objstore.cluster.etcd.store import EtcdControlStore
-from objstore.cluster.etcd.stored_state import read_state
-from objstore.cluster.etcd.version_check import running_versions
-from objstore.membership.control.removal import EtcdMembership
+from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.membership import list_members
+from objstore.etcd.client.messages import DeleteReply, MembersReply, StatusReply
+from objstore.etcd.client.store import EtcdControlStore
+from objstore.etcd.initial_members import MemberState, NodeAddress
+from objstore.etcd.member import local_member, maintenance
+from objstore.etcd.member import ports as member_ports
+from objstore.etcd.member import process as etcd_process
+from objstore.etcd.member.program import EtcdProgram, find_program
+from objstore.etcd.member.stored_state import read_state
+from objstore.etcd.member.version_check import running_versions
+from objstore.etcd.removal import EtcdMembership
 from objstore.model.errors import InvalidArgument, StorageFull, Unavailable
+from objstore.operating_system import machine
 from tests.kit.machines.etcd_nodes import EtcdNodes
 from tests.kit.machines.etcd_versions import MINORS
 from tests.kit.waiting import until
@@ -369,7 +371,7 @@ def test_under_seccomp_a_member_starts_beside_a_process_that_cannot_exit(
                 await blocked[0].wait()
 
     monkeypatch.setattr(machine, "has_seccomp", lambda: True)
-    monkeypatch.setattr("objstore.cluster.etcd.version_check._ASK_S", 30.0)
+    monkeypatch.setattr("objstore.etcd.member.version_check._ASK_S", 30.0)
     asyncio.run(scenario())
 
 

@@ -44,15 +44,15 @@ NEVER = 1 << 60
 ROOM_BYTES = 65_536
 SEEN = SMALL | {
     "objstore.server.backends.single.BALLAST_BYTES": ROOM_BYTES,
-    "objstore.drives.replica_stores.BALLAST_BYTES": ROOM_BYTES,
+    "objstore.drive_management.replica_stores.BALLAST_BYTES": ROOM_BYTES,
     "objstore.cluster.control.writer.BALLAST_BYTES": ROOM_BYTES,
-    "objstore.service.command_pipeline.HOLD_S": 0.05,
+    "objstore.service.writes.command_pipeline.HOLD_S": 0.05,
 }
 """Nobody fills these drives, so that little has to be kept for when somebody does."""
 RECORDED = SEEN | {
-    "objstore.jobs.gc._IDLE_S": 0.1,
-    "objstore.jobs.repair._IDLE_S": 0.1,
-    "objstore.jobs.sweep._DUTY_PERCENT": 100,
+    "objstore.jobs.cleanup.gc._IDLE_S": 0.1,
+    "objstore.jobs.healing.repair._IDLE_S": 0.1,
+    "objstore.jobs.cleanup.sweep._DUTY_PERCENT": 100,
 }
 """Background jobs run almost without pause."""
 BUSY = ("--sweep-age-s", "1", "--sweep-every-s", "0.2", "--trash-retention-s", "0")

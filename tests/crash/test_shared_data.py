@@ -44,10 +44,10 @@ TUNED = (
     SMALL
     | BUSY_MACHINE
     | {
-        "objstore.jobs.gc._IDLE_S": 0.1,
-        "objstore.jobs.repair._IDLE_S": 0.1,
+        "objstore.jobs.cleanup.gc._IDLE_S": 0.1,
+        "objstore.jobs.healing.repair._IDLE_S": 0.1,
         "objstore.metadata.state_machine.completion.PART_BYTES_MIN": 1,
-        "objstore.service.linked_copies.MERGED_BYTES_MAX": 0,
+        "objstore.service.objects.linked_copies.MERGED_BYTES_MAX": 0,
     }
 )
 SELECTOR = "x-tigris-snapshot-version"

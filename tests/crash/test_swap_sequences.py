@@ -18,8 +18,8 @@ from pathlib import Path
 
 import pytest
 
-from objstore.cli.swap import state
 from objstore.config.volumes import MINIO_NAME, STORE_NAME, has_minio_data, has_store
+from objstore.minio_takeover import state
 from objstore.outbound.errors import OutboundError
 from tests.kit.machines.swap_volumes import Site, format_plain, put_plain
 from tests.kit.minio_files import ConstructedSet, write_file

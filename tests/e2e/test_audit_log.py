@@ -34,7 +34,7 @@ def test_every_request_is_logged_once(workers):
 def test_a_node_does_not_import_opentelemetry_unless_asked(tmp_path):
     program = f"""
 import asyncio, pathlib, sys
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.config.settings import Settings, StorageSettings
 from objstore.server.node import open_node
 

@@ -96,14 +96,16 @@ NODE_JOBS = {
 
 FAULTS = """
 import asyncio, copy, os, signal
-from objstore.jobs.clock_guard import ClockGuard
+from objstore.jobs.monitoring.clock_guard import ClockGuard
 from objstore.model.trusted_time import ClockState
-from objstore.jobs import bucket_recovery, gc, snapshots
+from objstore.jobs.buckets import recovery as bucket_recovery
+from objstore.jobs.cleanup import gc
+from objstore.jobs.buckets import snapshots
 from objstore.model.errors import DriveUnavailable
-from objstore.iam import directory
-from objstore.service.buckets import BucketService
+from objstore.iam.state import directory
+from objstore.service.buckets.operations import BucketService
 from objstore.service.registry import BucketRegistry
-from objstore.service.spread_deletion import SpreadDeletion
+from objstore.service.bucket_partitions.spread_deletion import SpreadDeletion
 
 bucket_recovery.ABANDONED_S = 1.0
 bucket_recovery.BucketRecovery.interval_s = snapshots.SnapshotJob.interval_s = 0.2

@@ -10,14 +10,14 @@ import boto3
 import pytest
 from click.testing import CliRunner
 
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.manifest import backups_in
+from objstore.backup.restoring.restore import restore_backup
 from objstore.cli.backup import backup
 from objstore.cli.restore import restore
-from objstore.drives.discovery import discover_directories
-from objstore.drives.startup_plan import decide
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.manifest import backups_in
-from objstore.integrity.backup.restore import restore_backup
+from objstore.drive_management.startup.discovery import discover_directories
+from objstore.drive_management.startup.plan import decide
 from objstore.integrity.store_check import check_store
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError

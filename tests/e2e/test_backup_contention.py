@@ -17,9 +17,9 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.restore import restore_backup
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.restoring.restore import restore_backup
 from objstore.integrity.store_check import check_store
 from tests.kit.catalogues.tiny_stores import TinyServer
 

@@ -15,13 +15,13 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.manifest import MANIFEST_NAME, backups_in
 from objstore.cli.backup import backup
 from objstore.cli.restore import restore
 from objstore.cluster.control.reader import digest_of
 from objstore.cluster.control.store import CLUSTER_KEY
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.manifest import MANIFEST_NAME, backups_in
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout

@@ -9,12 +9,12 @@ import shutil
 import msgspec
 import pytest
 
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.manifest import MANIFEST_NAME
+from objstore.backup.restoring.restore import restore_backup
 from objstore.cli.backup import backup
-from objstore.clock import SystemClock
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.manifest import MANIFEST_NAME
-from objstore.integrity.backup.restore import restore_backup
+from objstore.operating_system.clock import SystemClock
 from tests.e2e.test_backup_damage import folders, make_store, run
 
 pytestmark = pytest.mark.system

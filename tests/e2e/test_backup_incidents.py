@@ -9,14 +9,15 @@ import stat
 
 import pytest
 
-from objstore.clock import SystemClock
-from objstore.integrity.backup import all_drives, database_copy, store_drives
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.manifest import MANIFEST_NAME, backups_in
-from objstore.integrity.backup.restore import restore_backup
+from objstore.backup.catalog import database_copy
+from objstore.backup.creating import all_drives, store_drives
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.manifest import MANIFEST_NAME, backups_in
+from objstore.backup.restoring.restore import restore_backup
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
+from objstore.operating_system.clock import SystemClock
 from objstore.storage.layout import read_identity
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import SYSTEM

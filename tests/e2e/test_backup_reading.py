@@ -8,12 +8,12 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from click.testing import CliRunner
 
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.manifest import backups_in
+from objstore.backup.restoring.restore import restore_backup
+from objstore.backup.shards import copying as shards
 from objstore.cli.backup import backup
-from objstore.integrity.backup import shards
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.manifest import backups_in
-from objstore.integrity.backup.restore import restore_backup
 from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.fakes.cluster_front import ClusterFront
 
@@ -94,7 +94,7 @@ def test_a_file_of_the_wrong_size_is_replaced_before_its_turn(
         for number, size in enumerate([*range(1_500_000, 1_500_006), 17_000_001]):
             client.put_object(Bucket="data", Key=str(number), Body=bytes(size))
         back_up(1)
-        monkeypatch.setattr("objstore.integrity.backup.rotation.Rotation.is_due", lambda *_: False)
+        monkeypatch.setattr("objstore.backup.shards.rotation.Rotation.is_due", lambda *_: False)
         folder, manifest, _ = back_up(1)
         assert manifest.unverified_shards == manifest.shards, "intact files are not read"
         paths = sorted(folder.glob("*/shards/*/*"))[:3]

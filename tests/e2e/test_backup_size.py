@@ -9,12 +9,12 @@ from contextlib import ExitStack, closing
 import apsw
 import pytest
 
+from objstore.backup.catalog import database_copy
+from objstore.backup.creating.cluster import create_cluster_backup
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.restoring.restore import restore_backup
 from objstore.cli.cluster.backup_source import find_cluster
-from objstore.integrity.backup import database_copy
-from objstore.integrity.backup.cluster import create_cluster_backup
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.restore import restore_backup
 from objstore.metadata.sqlite.reader import CatalogReader
 from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.fakes.cluster_front import ClusterFront

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.manifest import MANIFEST_NAME
+from objstore.backup.restoring.restore import restore_backup
 from objstore.cli.restore import restore
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.manifest import MANIFEST_NAME
-from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.copy_check import repair_copy
 from objstore.integrity.store_check import check_store
 from tests.kit.catalogues.tiny_stores import TinyServer

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from objstore.s3.operation import Access, Scope
-from objstore.s3.operations import OPERATIONS
+from objstore.s3.routing.operations import OPERATIONS
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.clients.wire import check_refusal

@@ -10,7 +10,7 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from objstore.cli.bench.cases import CASES
+from objstore.bench.cases import CASES
 from objstore.testing import S3Server
 
 pytestmark = pytest.mark.system

@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 from botocore.exceptions import ClientError
 
-from objstore.clock import SystemClock
 from objstore.model.merge import Provenance
-from objstore.s3.merge import merge_headers
+from objstore.operating_system.clock import SystemClock
+from objstore.s3.objects.merge import merge_headers
 from tests.kit.clients.importing import bucket_state, put_parts
 from tests.kit.contents import noise
 from tests.kit.machines.backup_steps import FORMS, back_up, restore_into, tiny_store

@@ -36,7 +36,10 @@ from tests.needs import program, require
 
 MIB = 2**20
 LATER = datetime(2099, 1, 1, tzinfo=UTC)
-PROMPT = {"objstore.jobs.change_log._SAVE_S": 0.1, "objstore.jobs.change_log._ACTIVE_POLL_S": 0.5}
+PROMPT = {
+    "objstore.jobs.events.change_log._SAVE_S": 0.1,
+    "objstore.jobs.events.change_log._ACTIVE_POLL_S": 0.5,
+}
 """The status of a replication follows its saved cursor, so the tests would mostly wait for the next save."""
 
 

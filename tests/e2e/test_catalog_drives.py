@@ -10,7 +10,7 @@ import pytest
 from objstore.cluster.control.keys import MEMBERS_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.integrity.store_reader import read_layout
-from objstore.metadata.replicas.comparison import read_replicas
+from objstore.metadata.replicas.inspection.comparison import read_replicas
 from tests.kit.machines.coded_cluster import BUCKET
 from tests.kit.machines.files import wipe
 from tests.kit.machines.fork_server import fork_program

@@ -14,7 +14,7 @@ from objstore.cli.cluster import check as cluster_check
 from objstore.integrity.cluster_check import SeenSlice
 from objstore.integrity.extent_check import DriveFindings
 from objstore.integrity.store_check import StoreCheck, check_store
-from objstore.metadata.replicas.comparison import Agreement
+from objstore.metadata.replicas.inspection.comparison import Agreement
 from objstore.metadata.sqlite import extent_owners, row_scan
 from objstore.metadata.sqlite.row_verifier import RowVerifier
 from objstore.model.objects import Extent

@@ -13,7 +13,7 @@ from contextlib import suppress
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from objstore.integrity.backup.manifest import backups_in
+from objstore.backup.manifest import backups_in
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until

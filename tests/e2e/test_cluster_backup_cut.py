@@ -9,10 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from objstore.backup.creating.cluster import create_cluster_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.restoring.restore import restore_backup
 from objstore.cli.cluster.backup_source import find_cluster
-from objstore.integrity.backup.cluster import create_cluster_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.restore import restore_backup
 from objstore.metadata.nodes.export import CUT, HOLD
 from objstore.model.errors import Unavailable
 from tests.kit.catalogues.tiny_stores import TinyServer

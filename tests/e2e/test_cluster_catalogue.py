@@ -33,13 +33,13 @@ from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret
-from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoverCommand
 from objstore.metadata.nodes.replication_status import (
     REPLICATION_STATUS,
     can_spare,
 )
 from objstore.model.startup import StartupError
-from objstore.service.policy_warnings import POLICY_WARNINGS
+from objstore.node_management.recovery.command import RECOVER_CLUSTER, RecoverCommand
+from objstore.service.buckets.policy_warnings import POLICY_WARNINGS
 from objstore.storage.layout import read_identity
 from objstore.testing.buckets import remove_bucket
 from objstore.testing.own_client import OwnClient
@@ -66,10 +66,10 @@ HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
 DEADLINE_S = 300.0
 TUNED = SMALL | {
     **with_timeouts(retry_s=DEADLINE_S),
-    "objstore.service.quota_writes.WRITES.timeout_s": DEADLINE_S,
-    "objstore.jobs.gc._IDLE_S": 0.5,
-    "objstore.jobs.repair._IDLE_S": 0.5,
-    "objstore.jobs.rebalance._IDLE_S": 0.5,
+    "objstore.service.quotas.cluster_writes.WRITES.timeout_s": DEADLINE_S,
+    "objstore.jobs.cleanup.gc._IDLE_S": 0.5,
+    "objstore.jobs.healing.repair._IDLE_S": 0.5,
+    "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
 }
 """On a machine that is busy with other tests a new majority of etcd, or an answer, may take longer than somebody waits for it."""
 CONFIG = Config(retries={"max_attempts": 0}, read_timeout=DEADLINE_S)

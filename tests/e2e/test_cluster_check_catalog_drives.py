@@ -12,7 +12,7 @@ from tests.needs import require
 
 pytestmark = pytest.mark.system
 
-NO_MARK_OUT = {**SMALL, "objstore.drives.inventory._CATALOG_AFTER_S": 3_600.0}
+NO_MARK_OUT = {**SMALL, "objstore.drive_management.inventory._CATALOG_AFTER_S": 3_600.0}
 """The replicas of an offline drive stay assigned to it."""
 
 

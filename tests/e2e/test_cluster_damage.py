@@ -12,7 +12,7 @@ import pytest
 from objstore.cli.cluster import backup_source
 from objstore.metadata.nodes import copy_sources
 from objstore.metadata.partitioning import partition_of
-from objstore.metadata.replicas.trust import ReplicaTrust
+from objstore.metadata.replicas.hosting.trust import ReplicaTrust
 from objstore.metadata.sqlite.file import open_catalog_reader
 from tests.kit.machines.corruptions import catalog_rows, damage_row
 from tests.model.client import ROOT

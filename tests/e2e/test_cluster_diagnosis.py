@@ -21,7 +21,7 @@ pytestmark = pytest.mark.system
 
 TUNED = {
     **SMALL,
-    "objstore.jobs.metrics_history:History.first_delay_s": 0.0,
+    "objstore.jobs.monitoring.metrics_history:History.first_delay_s": 0.0,
     "objstore.server.minio_metrics._REFRESH_S": 0.0,
 }
 

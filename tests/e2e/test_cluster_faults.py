@@ -54,7 +54,7 @@ import time
 from pathlib import Path
 
 from objstore.cluster import feature_level
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from tests.kit.machines.tuning import tune
 
 feature_level.SUPPORTED_LEVEL += int(os.environ.get("NEWER", 0))

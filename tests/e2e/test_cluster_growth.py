@@ -23,9 +23,9 @@ pytestmark = pytest.mark.system
 
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 TUNED = QUICK | {
-    "objstore.jobs.gc._IDLE_S": 0.1,
-    "objstore.jobs.repair._IDLE_S": 0.1,
-    "objstore.jobs.rebalance._IDLE_S": 0.1,
+    "objstore.jobs.cleanup.gc._IDLE_S": 0.1,
+    "objstore.jobs.healing.repair._IDLE_S": 0.1,
+    "objstore.jobs.healing.rebalance._IDLE_S": 0.1,
 }
 
 

@@ -10,16 +10,16 @@ from botocore.config import Config
 
 from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.peers import VIEWS
-from objstore.membership.health.redundancy import SAFETY
-from objstore.membership.nodes.changes import CHANGE, ChangeRequest
+from objstore.health.redundancy import SAFETY
 from objstore.model.startup import StartupError
+from objstore.node_management.changes.requests import CHANGE, ChangeRequest
 from tests.e2e.test_cluster_catalogue import TUNED
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system(long=True)
 
-QUICK_ETCD = TUNED | {"objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0}
+QUICK_ETCD = TUNED | {"objstore.etcd.member.local_member.RETRY_MAX_S": 1.0}
 CONFIG = Config(read_timeout=300)
 OBJECTS = 8
 SIZE = 300_000

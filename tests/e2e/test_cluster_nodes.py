@@ -21,8 +21,6 @@ from random import Random
 import pytest
 
 from objstore.cli.cluster.connection import call_node
-from objstore.clock import SystemClock
-from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.failure_detector import DetectorSettings, Health, Reason
 from objstore.cluster.nodes import GATEWAY, NodeRecord, record_node
 from objstore.cluster.peers.credentials import credentials_of
@@ -30,7 +28,9 @@ from objstore.cluster.peers.peer import BEAT
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.control_address import parse_control
+from objstore.etcd.client.store import EtcdControlStore
 from objstore.model.names import NodeId
+from objstore.operating_system.clock import SystemClock
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import node, silent_address
 from tests.kit.machines.cluster_slots import cluster_slot

@@ -12,7 +12,7 @@ from http.client import HTTPConnection
 import pytest
 
 from objstore.cli.cluster.status import ask_for_status
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from tests.kit.clients.processes import scatter
 from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 import pytest
 from botocore.config import Config
 
-from objstore.membership.recovery.catalog_copies import survey_node
 from objstore.model.limits import KIB, MIB
+from objstore.node_management.recovery.catalog_copies import survey_node
 from tests.kit.machines.coded_cluster import BUCKET, CODES, CodedCluster, scheme_of
 from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.s3_twin.arena import quick_directory

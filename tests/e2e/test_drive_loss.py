@@ -23,9 +23,9 @@ MIB = 1024 * 1024
 REDUCED = "REDUCED_REDUNDANCY"
 SOON = {
     **with_timeouts(drive_poll_s=0.05),
-    "objstore.jobs.gc._IDLE_S": 0.1,
-    "objstore.jobs.repair._IDLE_S": 0.1,
-    "objstore.jobs.rebuild._IDLE_S": 0.1,
+    "objstore.jobs.cleanup.gc._IDLE_S": 0.1,
+    "objstore.jobs.healing.repair._IDLE_S": 0.1,
+    "objstore.jobs.healing.rebuild._IDLE_S": 0.1,
 }
 
 

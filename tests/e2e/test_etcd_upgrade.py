@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from objstore.cluster.etcd.stored_state import read_state
+from objstore.etcd.member.stored_state import read_state
 from tests.kit.machines.cluster_steps import Workload, roll_back_etcd, upgrade_etcd
 from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.machines.hosts import Loopback

@@ -19,7 +19,7 @@ from tests.kit.waiting import wait_until
 pytestmark = pytest.mark.system
 
 REBUILT = "Its data was rebuilt on the other drives."
-ENDLESS_REBUILD = {"objstore.jobs.rebuild._PROPAGATION_S": 3600}
+ENDLESS_REBUILD = {"objstore.jobs.healing.rebuild._PROPAGATION_S": 3600}
 PULL = "can be pulled"
 
 

@@ -14,8 +14,8 @@ from itertools import combinations
 import boto3
 import pytest
 
-from objstore.drives.discovery import discover_directories
-from objstore.drives.startup_plan import decide
+from objstore.drive_management.startup.discovery import discover_directories
+from objstore.drive_management.startup.plan import decide
 from objstore.model.startup import StartupError
 from objstore.testing import S3Server
 from tests.kit.machines.old_stores import contents_then, unpack_store

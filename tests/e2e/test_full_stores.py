@@ -23,8 +23,8 @@ BUCKET = "full"
 SIZES = (100, 3_000, 20_000, 100_000, 600_000)
 GROWTH = [(1, 3), (2, 4), (3, 4), (6, 7)]
 TUNED = {
-    "objstore.cluster.etcd.local_member._CHECK_S": 0.2,
-    "objstore.jobs.gauges._REMOTE_S_MAX": 0.5,
+    "objstore.etcd.member.local_member._CHECK_S": 0.2,
+    "objstore.jobs.monitoring.gauges._REMOTE_S_MAX": 0.5,
 }
 
 

@@ -15,9 +15,9 @@ from tests.tiers import extended
 pytestmark = pytest.mark.system
 
 SOON = QUICK | {
-    "objstore.jobs.gc._IDLE_S": 0.1,
-    "objstore.jobs.repair._IDLE_S": 0.1,
-    "objstore.jobs.rebalance._IDLE_S": 0.1,
+    "objstore.jobs.cleanup.gc._IDLE_S": 0.1,
+    "objstore.jobs.healing.repair._IDLE_S": 0.1,
+    "objstore.jobs.healing.rebalance._IDLE_S": 0.1,
 }
 SIZES = {"empty": 0, "inline": 1_000, "copied": 400_000, "coded": 9_000_000}
 

@@ -9,8 +9,8 @@ import pytest
 
 from objstore.cli.main import cli
 from objstore.cli.options import VOLUME, RespondingPath
-from objstore.drives.last_backup import read_last_backups, write_last_backup
-from objstore.model.backup_result import BackupResult
+from objstore.drive_management.last_backup import read_last_backups, write_last_backup
+from objstore.model.reports.backup_result import BackupResult
 from objstore.storage.layout import IDENTITY_NAME
 from tests.e2e.test_hung_mounts import IMPATIENT, Server, make_volumes, write
 from tests.kit.machines.fork_server import fork_program, run_program

@@ -10,7 +10,7 @@ import re
 
 import pytest
 
-from objstore.tasks import QUIET_S
+from objstore.runtime.tasks import QUIET_S
 from tests.kit.machines.layouts import TINY
 from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.machines.wakeup_counts import prepare_counting

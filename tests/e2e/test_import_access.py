@@ -18,10 +18,10 @@ from pathlib import Path
 import pytest
 
 from objstore.api.minio.encryption import derive_key, encrypt
-from objstore.clock import SystemClock
 from objstore.importer.options import ImportOptions, Location
 from objstore.importer.report import Report
 from objstore.importer.run import run_import
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint, content_md5
 from objstore.testing import S3Server

@@ -13,7 +13,6 @@ import boto3
 import pytest
 
 from objstore.api.minio.encryption import derive_key, encrypt
-from objstore.clock import SystemClock
 from objstore.importer.iam_export import read_export
 from objstore.importer.iam_policies import grants, is_stock
 from objstore.importer.minio.configuration import bucket_documents
@@ -21,6 +20,7 @@ from objstore.importer.minio.identities import read_identities
 from objstore.importer.minio.installation import open_installation
 from objstore.importer.minio.settings import server_warnings
 from objstore.importer.options import MinioDrives, Secrets
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.testing import S3Server

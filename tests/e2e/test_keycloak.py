@@ -18,8 +18,8 @@ import pytest
 import urllib3
 from minio.credentials import ClientGrantsProvider, WebIdentityProvider
 
-from objstore.clock import SystemClock
 from objstore.config.oidc import OidcSettings
+from objstore.operating_system.clock import SystemClock
 from objstore.testing.ports import free_port
 from tests.e2e.test_ldap import allows, client, like_minio, mc, reads, under
 from tests.kit.clients.minio_admin import allow, deny, policy

@@ -22,8 +22,8 @@ from pathlib import Path
 import pytest
 
 from objstore.api.minio import app
-from objstore.clock import SystemClock
 from objstore.config.sources import load_settings
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.server.node import open_node
 from tests.e2e.test_ldap import client, sign_in

@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from tests.e2e.test_import_access import ROUNDS, SECRET, SEED, Side

@@ -9,10 +9,10 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.merge import Provenance, Stamps
-from objstore.s3.merge import merge_headers
-from objstore.s3.merge_batch import EntryKind, MergeEntry, MergeOutcome
+from objstore.s3.objects.merge import merge_headers
+from objstore.s3.objects.merge_batch import EntryKind, MergeEntry, MergeOutcome
 from objstore.testing.raw_client import RawClient
 
 UUID = "8f1c2a34-5b6d-4e7f-8091-a2b3c4d5e6f7"

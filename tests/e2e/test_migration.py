@@ -19,9 +19,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.s3 import S3Client, S3Endpoint, content_md5
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 from objstore.testing import S3Server
 from tests.kit.clients.bucket_replication import (
     differences,

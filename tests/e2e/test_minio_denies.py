@@ -10,7 +10,7 @@ from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.testing import S3Server
 from tests.kit.clients.minio_admin import allow, deny, policy

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from objstore.s3.operations import OPERATIONS
+from objstore.s3.routing.operations import OPERATIONS
 from tests.kit.differential.report import load_accepted, unlisted
 from tests.kit.differential.scenarios import NOT_COMPARED, SCENARIOS
 from tests.kit.differential.servers import both_servers

@@ -12,9 +12,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from objstore.drives.last_backup import decode_record, encode_record, encode_time, write_last_backup
-from objstore.membership.health.backups import BackupStatus
-from objstore.model.backup_result import BackupResult
+from objstore.drive_management.last_backup import (
+    decode_record,
+    encode_record,
+    encode_time,
+    write_last_backup,
+)
+from objstore.health.backups import BackupStatus
+from objstore.model.reports.backup_result import BackupResult
 from objstore.storage.layout import LAST_BACKUP_NAME
 from objstore.testing import S3Server
 from tests.e2e.test_backup_damage import LARGE

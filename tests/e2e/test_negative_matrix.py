@@ -12,7 +12,7 @@ from dataclasses import replace
 import pytest
 
 from objstore.s3.operation import Access, Scope
-from objstore.s3.operations import OPERATIONS
+from objstore.s3.routing.operations import OPERATIONS
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient, shifted
 

@@ -11,9 +11,9 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.manifest import read_manifest, write_manifest
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.manifest import read_manifest, write_manifest
 from objstore.testing import S3Server
 from tests.e2e.test_backup_damage import LARGE, folders
 from tests.e2e.test_clients_docs import LABELLED, ROOT

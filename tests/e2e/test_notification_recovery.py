@@ -9,10 +9,10 @@ import shutil
 import pytest
 from botocore.exceptions import ClientError
 
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.manifest import backups_in
-from objstore.integrity.backup.restore import restore_backup
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.manifest import backups_in
+from objstore.backup.restoring.restore import restore_backup
 from objstore.testing import S3Server
 from objstore.testing.events import EventReceiver
 from objstore.testing.own_client import OwnClient

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.system
 
 SLOW_RESTORE = """
 import asyncio
-from objstore.jobs import pitr as restore
+from objstore.jobs.buckets import pitr as restore
 from objstore.service.pitr.writer import RestoreWriter
 
 restore.STEP_S, restore._CONCURRENCY, copy = 0.3, 2, RestoreWriter.copy

@@ -11,8 +11,8 @@ import urllib3
 from botocore.config import Config
 
 from objstore.s3.control import CONTROL_OPERATIONS
-from objstore.s3.operations import OPERATIONS
-from objstore.s3.snapshots import SNAPSHOT_OPERATIONS
+from objstore.s3.extensions.snapshots import SNAPSHOT_OPERATIONS
+from objstore.s3.routing.operations import OPERATIONS
 from objstore.testing.raw_client import RawCall
 
 TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"

@@ -89,8 +89,8 @@ def test_website_requests_are_logged():
 
 SLOW_REPORTS = """
 import asyncio, os
-from objstore.jobs import inventory
-from objstore.service import inventory_rows
+from objstore.jobs.buckets import inventory
+from objstore.service.reports import inventory_rows
 
 inventory.FILE_ROWS_MAX = inventory_rows._PAGE = 5
 write = inventory.InventoryJob._write_file

@@ -7,9 +7,9 @@ import shutil
 
 import pytest
 
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
 from objstore.cli.restore import restore
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
 from objstore.testing import S3Server
 from tests.e2e.test_backup_damage import LARGE, SMALL, into, make_store, run
 from tests.kit.machines.files import remove

@@ -10,7 +10,7 @@ import pytest
 
 from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout
-from objstore.metadata.replicas.comparison import Agreement, read_replicas
+from objstore.metadata.replicas.inspection.comparison import Agreement, read_replicas
 from objstore.metadata.sqlite.extent_owners import owners_of
 from objstore.model.startup import StartupError
 from tests.kit.catalogues.tiny_stores import TinyServer

@@ -17,7 +17,7 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from tests.e2e.test_import_access import (
     CALLERS,

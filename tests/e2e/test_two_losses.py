@@ -20,9 +20,9 @@ pytestmark = pytest.mark.system
 TUNED = {
     **few_partitions(32),
     **FEW_FOLDERS,
-    "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
-    "objstore.membership.control.etcd_members._LOOK_S": 1.0,
-    "objstore.jobs.rebalance._IDLE_S": 0.5,
+    "objstore.etcd.member.local_member.RETRY_MAX_S": 1.0,
+    "objstore.etcd.member_selection._LOOK_S": 1.0,
+    "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
 }
 CONFIG = Config(read_timeout=300, retries={"mode": "standard", "total_max_attempts": 5})
 SIZES = (100, 40_000, 700_000)

@@ -21,11 +21,11 @@ pytestmark = pytest.mark.system
 
 
 QUICK = {
-    "objstore.jobs.rebalance._IDLE_S": 0.5,
-    "objstore.jobs.rebalance._TRASH_MS": 200,
-    "objstore.jobs.rebalance._STALLED_S": 1.0,
-    "objstore.jobs.gc._IDLE_S": 0.2,
-    "objstore.jobs.repair._IDLE_S": 0.5,
+    "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
+    "objstore.jobs.healing.rebalance._TRASH_MS": 200,
+    "objstore.jobs.healing.rebalance._STALLED_S": 1.0,
+    "objstore.jobs.cleanup.gc._IDLE_S": 0.2,
+    "objstore.jobs.healing.repair._IDLE_S": 0.5,
 }
 
 

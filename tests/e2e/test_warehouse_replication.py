@@ -18,8 +18,8 @@ import pytest
 from pyiceberg.catalog.rest import RestCatalog
 
 from objstore.model.merge import Provenance
-from objstore.s3.merge import merge_headers
-from objstore.s3.merge_batch import EntryKind, MergeEntry, MergeOutcome
+from objstore.s3.objects.merge import merge_headers
+from objstore.s3.objects.merge_batch import EntryKind, MergeEntry, MergeOutcome
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 from objstore.testing.warehouses import catalog_properties, make_warehouse, open_catalog

@@ -11,7 +11,7 @@ from email.utils import parsedate_to_datetime
 
 import pytest
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.clients.wire import Wire, check_refusal, rendered
 

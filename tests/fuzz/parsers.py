@@ -28,26 +28,29 @@ import msgspec
 import xxhash
 
 from objstore.admin.errors import ConsoleError
-from objstore.admin.replication_verify import decode_position
+from objstore.admin.replication.verify import decode_position
 from objstore.api.minio import encryption, remote_targets
 from objstore.api.minio.config_compression import changed_setting
 from objstore.api.minio.config_line import ConfigLine
 from objstore.api.minio.config_targets import changed_target
 from objstore.api.minio.trace import parse_threshold
 from objstore.api.scrapes import verify_token
+from objstore.backup.catalog.chunks import unpack_rows
+from objstore.backup.catalog.merged_copy import CatalogCopy
+from objstore.backup.packs import MAP_NAME, PACKS_NAME, Chunk, read_chunks, save_chunks
 from objstore.bucket_replication.replicas import parse_listing
 from objstore.cli.admin.lifecycle_file import read_rule_file
 from objstore.cli.admin.warehouse_files import split_yaml
 from objstore.cli.errors import RequestError
-from objstore.cluster.etcd.stored_state import decode_state as decode_etcd_state
 from objstore.compression.frames import FRAME_BYTES, decompress_whole
 from objstore.config.kms import parse_secret_keys
 from objstore.config.minio.notify import NOTIFY_KINDS, settings_of
 from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
 from objstore.encryption.streams import RangeDecryptor
-from objstore.iam import ldap_filters
+from objstore.etcd.member.stored_state import decode_state as decode_etcd_state
 from objstore.iam.errors import QueryRefusal, ValidationError
+from objstore.iam.ldap import filters as ldap_filters
 from objstore.iceberg import documents as iceberg_documents
 from objstore.iceberg import names as iceberg_names
 from objstore.iceberg import routes as iceberg_routes
@@ -80,10 +83,7 @@ from objstore.importer.minio.plain import parse_fs_json
 from objstore.importer.minio.settings import feature_warnings, server_warnings
 from objstore.importer.options import Secrets
 from objstore.importer.records import ItemError
-from objstore.integrity.backup.catalog_chunks import unpack_rows
-from objstore.integrity.backup.catalog_copy import CatalogCopy
-from objstore.integrity.backup.packs import MAP_NAME, PACKS_NAME, Chunk, read_chunks, save_chunks
-from objstore.model.checksum import ChecksumAlgorithm
+from objstore.model.checksums.algorithms import ChecksumAlgorithm
 from objstore.model.distinguished_names import dn_key, normalized_dn, readable_dn
 from objstore.model.encryption import (
     CHUNK_BYTES,
@@ -101,8 +101,8 @@ from objstore.model.errors import (
     UnreadableData,
 )
 from objstore.model.instant import Instant
-from objstore.model.lifecycle import LIFECYCLE_CODEC
-from objstore.model.lifecycle_actions import rules_for
+from objstore.model.lifecycle.actions import rules_for
+from objstore.model.lifecycle.rules import LIFECYCLE_CODEC
 from objstore.model.limits import (
     DELETE_XML_BYTES_MAX,
     KEY_BYTES_MAX,
@@ -119,21 +119,8 @@ from objstore.outbound.s3_response import Response
 from objstore.policy import minio
 from objstore.policy.document import compile_bucket_policy
 from objstore.policy.loose import loose_bucket_policy, tidy_policy
-from objstore.s3 import (
-    checksums,
-    conditional,
-    copy_source,
-    dates,
-    metadata,
-    object_lock,
-    ranges,
-    tagging,
-    tokens,
-    xml,
-)
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.bodies.form import FormDecoder
-from objstore.s3.checksums import expected_checksums
 from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
@@ -141,19 +128,30 @@ from objstore.s3.configurations.notification import NOTIFICATION
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
 from objstore.s3.decode.new_object import new_object
 from objstore.s3.errors import error_reply
-from objstore.s3.form_fields import lowered, meant_by_form, with_file_name
-from objstore.s3.form_policy import parse_policy
-from objstore.s3.hosts import HostNames
-from objstore.s3.leading_slashes import without_leading_slashes
-from objstore.s3.merge import provenance_of
-from objstore.s3.merge_batch import decode_batch
+from objstore.s3.forms.fields import lowered, meant_by_form, with_file_name
+from objstore.s3.forms.policy import parse_policy
 from objstore.s3.minio_dialect import Dialect
 from objstore.s3.minio_extensions import refuse_headers
+from objstore.s3.objects import (
+    checksums,
+    conditional,
+    copy_source,
+    metadata,
+    object_lock,
+    ranges,
+    tagging,
+)
+from objstore.s3.objects.checksums import expected_checksums
+from objstore.s3.objects.leading_slashes import without_leading_slashes
+from objstore.s3.objects.merge import provenance_of
+from objstore.s3.objects.merge_batch import decode_batch
+from objstore.s3.objects.rename import parse_rename
 from objstore.s3.operation import BodyKind
-from objstore.s3.operations import OPERATIONS_BY_NAME
-from objstore.s3.rename import parse_rename
 from objstore.s3.request import Query, RawRequest, S3Request
-from objstore.s3.resolve import resolve
+from objstore.s3.routing.hosts import HostNames
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
+from objstore.s3.routing.resolve import resolve
+from objstore.s3.routing.target import parse_headers, parse_query, parse_target
 from objstore.s3.signature import (
     Anonymous,
     Authenticated,
@@ -169,10 +167,10 @@ from objstore.s3.signature import (
 )
 from objstore.s3.signature.timestamps import format_basic, parse_basic
 from objstore.s3.signature.timestamps import parse_http_date as parse_signing_date
-from objstore.s3.target import parse_headers, parse_query, parse_target
+from objstore.s3.syntax import dates, tokens, xml
 from objstore.server.gateway.trace_entries import redacted_query
 from objstore.server.http.proxies import TrustedProxies
-from objstore.service.change_feed import decode_token
+from objstore.service.events.change_feed import decode_token
 from objstore.setup.bucket_settings import SETTINGS, show_settings
 from objstore.setup.file import Setup, SetupError, decode_setup, parse_setup
 from objstore.setup.problems import Problems

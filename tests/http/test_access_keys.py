@@ -9,7 +9,7 @@ import pytest
 
 from objstore.api.minio import app
 from objstore.iam.bucket_permissions import bucket_of, bucket_permissions
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 from tests.http.test_audit_log import audited
 from tests.http.test_ldap import slapd, story
 from tests.http.test_oidc_settings import issuer, sign_in, start

@@ -16,7 +16,7 @@ from objstore.api.minio import app as minio_app
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.model.instant import MS_PER_DAY
 from objstore.server.node import open_node
-from objstore.service import access_log
+from objstore.service.reports import access_log
 from objstore.testing.process.due_actions import run_due_actions
 from objstore.testing.raw_client import RawCall
 from tests.http.conftest import HOST, Clock, Web, settings_for

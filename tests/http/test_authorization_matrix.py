@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from objstore.iam.resources import RESOLVERS
+from objstore.iam.authorization.resources import RESOLVERS
 from tests.kit.clients.actor import S3, Actor, allow, deny, policy
 from tests.kit.clients.browser import ANN, Browser
 

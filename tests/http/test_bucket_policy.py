@@ -110,7 +110,7 @@ def test_another_user_gets_what_he_is_given(run):
         assert (await ann.ask("GET", "/box", [("policy", "")])).code == "AccessDenied"
 
     def web_account(web):
-        from objstore.service.identities import Identities, UserEntry
+        from objstore.service.access.identities import Identities, UserEntry
 
         return Identities([UserEntry("ann", "k", "s")]).identity_of("k").account_id
 

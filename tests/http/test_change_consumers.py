@@ -9,9 +9,9 @@ import apsw
 import pytest
 from msgspec.structs import replace
 
-from objstore.jobs.change_consumer import ChangeConsumer, ChangeHandler
-from objstore.jobs.change_log import ChangeLogJob
-from objstore.model.bucket_settings import BucketSettings
+from objstore.jobs.events.change_consumer import ChangeConsumer, ChangeHandler
+from objstore.jobs.events.change_log import ChangeLogJob
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.errors import DriveUnavailable
 from tests.http.test_change_feed import api, send
 from tests.kit.waiting import until
@@ -65,11 +65,11 @@ def recorder(monkeypatch):
         return ChangeLogJob(parts, [consumer])
 
     monkeypatch.setattr("objstore.server.jobs.ChangeLogJob", job)
-    monkeypatch.setattr("objstore.jobs.change_log._SAVE_S", 0.02)
-    monkeypatch.setattr("objstore.jobs.change_consumer._BACKOFF_S_FIRST", 0.01)
+    monkeypatch.setattr("objstore.jobs.events.change_log._SAVE_S", 0.02)
+    monkeypatch.setattr("objstore.jobs.events.change_consumer._BACKOFF_S_FIRST", 0.01)
     # Only a commit can wake a consumer in time.
-    monkeypatch.setattr("objstore.jobs.change_log._IDLE_POLL_S", 600)
-    monkeypatch.setattr("objstore.jobs.change_log._ACTIVE_POLL_S", 600)
+    monkeypatch.setattr("objstore.jobs.events.change_log._IDLE_POLL_S", 600)
+    monkeypatch.setattr("objstore.jobs.events.change_log._ACTIVE_POLL_S", 600)
     return consumer
 
 
@@ -110,7 +110,7 @@ def test_failing_consumer_delays_no_other_and_loses_nothing(run, recorder, direc
 
 
 def test_overtaken_consumer_is_told_of_the_gap(run, recorder, monkeypatch):
-    monkeypatch.setattr("objstore.jobs.change_log._ACTIVE_POLL_S", 0.05)
+    monkeypatch.setattr("objstore.jobs.events.change_log._ACTIVE_POLL_S", 0.05)
 
     async def story(web):
         await recorder.subscribe(web, "test:a")

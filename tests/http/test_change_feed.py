@@ -30,7 +30,7 @@ EXPIRY = (
 
 @pytest.fixture(autouse=True)
 def fast_polls(monkeypatch):
-    monkeypatch.setattr("objstore.jobs.change_log._ACTIVE_POLL_S", 0.05)
+    monkeypatch.setattr("objstore.jobs.events.change_log._ACTIVE_POLL_S", 0.05)
 
 
 async def api(web, method, path, body=None, **query):
@@ -195,7 +195,7 @@ def test_missing_changes_are_a_gap(run, cause):
 
 
 def test_deletion_trims_a_long_log_in_steps(run, monkeypatch):
-    for module in ("metadata.state_machine.changes", "service.change_log"):
+    for module in ("metadata.state_machine.changes", "service.events.change_log"):
         monkeypatch.setattr(f"objstore.{module}.TRIMMED_ROWS_MAX", 3)
     drop, left = SqlState.drop_bucket, []
 

@@ -18,14 +18,15 @@ from objstore.compression import frames
 from objstore.config.minio.variables import MinioVariables
 from objstore.encryption.cipher import ChunkCipher
 from objstore.integrity.store_check import check_store
-from objstore.jobs import compress
+from objstore.jobs.buckets import compress
 from objstore.model.errors import DriveUnavailable
 from objstore.model.limits import KIB, MIB
 from objstore.replication import layouts
 from objstore.replication.scheme import Schemes, scheme_for, schemes_of
-from objstore.service import ingest, linked_copies
 from objstore.service.compression import savings
 from objstore.service.compression.rewrite import BodyCompressor
+from objstore.service.object_data import ingest
+from objstore.service.objects import linked_copies
 from objstore.storage.format import decode_prefix
 from tests.http.test_shared_damage import flip_all
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.policy.condition_keys import GLOBAL_KEYS
-from objstore.service.acl import AclService
+from objstore.service.objects.acl import AclService
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.actor import S3, Actor, allow, deny, policy
 from tests.kit.clients.browser import ANN, PAGE, Browser

@@ -9,7 +9,7 @@ from urllib.parse import quote
 import pytest
 import structlog
 
-from objstore.admin.buckets import BucketViews
+from objstore.admin.buckets.listing import BucketViews
 from objstore.model.errors import Unavailable
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.browser import ANN, PAGE, Browser

@@ -13,9 +13,9 @@ from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import ClusterSettings
 from objstore.observability.metrics import Metrics
 from objstore.server.gateway.build import GatewayParts, open_gateway
-from objstore.service.lost_data import LostData
+from objstore.service.object_data.lost_data import LostData
 from objstore.service.ports import Ids
-from objstore.service.writes_in_flight import WritesInFlight
+from objstore.service.quotas.writes_in_flight import WritesInFlight
 from tests.http.conftest import Clock, Web, settings_for
 from tests.kit.catalogues.node_group import make_small, open_nodes
 from tests.kit.waiting import until

@@ -12,9 +12,9 @@ import apsw
 import pytest
 from msgspec.structs import replace
 
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.restore import restore_backup
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.restoring.restore import restore_backup
 from objstore.integrity.scrub import service, throttle
 from objstore.integrity.store_check import check_store
 from objstore.metadata.sqlite.reader import CatalogReader

@@ -9,12 +9,12 @@ import anyio
 import apsw
 import pytest
 
-from objstore import machine
-from objstore.drives.space_meter import SpaceMeter
+from objstore.drive_management.monitoring.space_meter import SpaceMeter
 from objstore.integrity.store_check import check_store
-from objstore.jobs.sweep import Sweeper
+from objstore.jobs.cleanup.sweep import Sweeper
 from objstore.metadata.sqlite.reference_pages import ReferencePages
 from objstore.model.names import origin_of
+from objstore.operating_system import machine
 from objstore.storage.shard_directory import ShardDirectory
 from tests.http.conftest import open_web
 from tests.kit.catalogues.hashed_keys import hashed
@@ -33,7 +33,7 @@ async def fill(web):
 @pytest.mark.parametrize("count", [1, 3])
 def test_a_sweep_that_reads_pages_removes_only_orphans(tmp_path, monkeypatch, count):
     require("descriptors")
-    monkeypatch.setattr("objstore.jobs.sweep._DUTY_PERCENT", 100)
+    monkeypatch.setattr("objstore.jobs.cleanup.sweep._DUTY_PERCENT", 100)
     monkeypatch.setattr("objstore.metadata.sqlite.reference_pages.ROWS_MIN", 1)
     directories, found, step = [tmp_path / str(n) for n in range(count)], [], ReferencePages.step
 

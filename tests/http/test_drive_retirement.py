@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from objstore.cluster.drive_marks import RETIRED, write_mark
-from objstore.drives.mark_out import DriveMarkOutJob
+from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
 from objstore.model.drive_roles import CATALOG_ROLE
 from objstore.model.errors import Unavailable
 from tests.http.conftest import open_web
@@ -31,7 +31,7 @@ def test_drive_is_not_empty_while_the_new_ring_is_only_stored(tmp_path, monkeypa
             await until(lambda: not web.node.replica_statistics().unaligned)
             drive_id = (await catalog_drive(job)).drive_id
             with monkeypatch.context() as patch:
-                patch.setattr("objstore.drives.local_catalog.read_twins", fail)
+                patch.setattr("objstore.drive_management.local_catalog.read_twins", fail)
                 await write_mark(web.node.control, drive_id, RETIRED)
                 for _ in range(2):
                     with pytest.raises(Unavailable):

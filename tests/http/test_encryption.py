@@ -17,15 +17,15 @@ from botocore.exceptions import ClientError
 from urllib3 import encode_multipart_formdata
 
 from objstore.api.customer_keys import check_customer_key_transport
-from objstore.clock import SystemClock
 from objstore.config.settings import KmsSettings, LogSettings
 from objstore.model.encryption import CHUNK_BYTES
 from objstore.model.errors import InvalidArgument
 from objstore.model.limits import PART_BYTES_MIN
-from objstore.s3.hosts import HostNames
+from objstore.operating_system.clock import SystemClock
 from objstore.s3.request import RawRequest
-from objstore.s3.target import parse_target
-from objstore.service.configurations import ConfigurationService
+from objstore.s3.routing.hosts import HostNames
+from objstore.s3.routing.target import parse_target
+from objstore.service.configurations.operations import ConfigurationService
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.in_process import in_process

@@ -11,9 +11,10 @@ import pytest
 from objstore.integrity.scrub import service, shard_walk, throttle
 from objstore.integrity.scrub.shards import ShardScrub
 from objstore.integrity.store_check import check_store
-from objstore.jobs import healing, sorted_extents
-from objstore.jobs.partition_walk import PartitionWalk
-from objstore.jobs.rebuild import marked_for_rebuild
+from objstore.jobs.healing import engine as healing
+from objstore.jobs.healing import sorted_extents
+from objstore.jobs.healing.partition_walk import PartitionWalk
+from objstore.jobs.healing.rebuild import marked_for_rebuild
 from objstore.metadata.sqlite import reference_pages
 from objstore.replication.drive_batches import DriveBatches
 from objstore.storage.posix_drive import PosixDrive

@@ -9,7 +9,7 @@ import pytest
 import structlog
 
 from objstore.s3.operation import Access, Scope
-from objstore.s3.operations import OPERATIONS
+from objstore.s3.routing.operations import OPERATIONS
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.iam import Iam, Session
 

@@ -13,13 +13,13 @@ from importlib import import_module
 import anyio
 import pytest
 
-from objstore.jobs import inventory as job_module
+from objstore.jobs.buckets import inventory as job_module
 from objstore.model.instant import MS_PER_DAY
 from objstore.model.merge import Provenance
-from objstore.s3.inventory import OPTIONAL_FIELDS
-from objstore.s3.merge import merge_headers
-from objstore.service import inventory, inventory_rows
-from objstore.service.delivery import Delivery
+from objstore.s3.configurations.inventory import OPTIONAL_FIELDS
+from objstore.s3.objects.merge import merge_headers
+from objstore.service.reports import inventory, inventory_rows
+from objstore.service.reports.delivery import Delivery
 from tests.http.test_access_logs import keys, send, set_policy, user_with
 from tests.kit.clients.actor import Actor
 from tests.kit.clients.reports import csv_rows

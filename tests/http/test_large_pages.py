@@ -8,10 +8,10 @@ from contextlib import closing
 import anyio
 import pytest
 
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.restoring.restore import restore_backup
 from objstore.cluster.feature_level import NEW_CLUSTER_KEY, FeatureGate
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
 from objstore.metadata.sqlite import file
 from objstore.model.features import LARGE_PAGES

@@ -230,7 +230,7 @@ def test_the_port_of_a_global_catalog_causes_a_warning(story, slapd, monkeypatch
     async def play(root):
         assert not any(step["warning"] for step in await root.steps("alice"))
         port = int(slapd.address.rpartition(":")[2])
-        monkeypatch.setattr("objstore.iam.ldap_check._GLOBAL_CATALOG_PORTS", (port,))
+        monkeypatch.setattr("objstore.iam.ldap.check._GLOBAL_CATALOG_PORTS", (port,))
         steps = await root.steps("alice")
         (warning,) = (step["warning"] for step in steps if step["warning"])
         assert all(step["is_ok"] for step in steps)

@@ -9,8 +9,8 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.iam import ldap_queries
 from objstore.iam.errors import LdapUnavailable
+from objstore.iam.ldap import queries as ldap_queries
 from objstore.testing.raw_client import RawCall
 from tests.http.test_ldap import ALLOWED, DENIED, STAFF, InSession, Store, slapd, story
 from tests.kit.clients.browser import Browser

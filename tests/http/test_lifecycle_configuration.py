@@ -9,10 +9,10 @@ import anyio
 import pytest
 
 from objstore.model.errors import ObjstoreError
-from objstore.s3 import xml
 from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
 from objstore.s3.errors import error_code
+from objstore.s3.syntax import xml
 from objstore.server.node import open_node
 from tests.http.conftest import Clock, Web
 

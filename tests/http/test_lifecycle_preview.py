@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from objstore.cli.main import cli
 from objstore.jobs.job import JobState
 from objstore.model.instant import MS_PER_DAY
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 from objstore.testing import S3Server
 from tests.http.test_lifecycle_configuration import (
     ABORT,
@@ -101,7 +101,7 @@ async def fill(web, rng, versioning):
 
 @pytest.mark.parametrize("versioning", ["", "Enabled", "Suspended"])
 def test_the_dry_run_predicts_what_happens_on_each_day(run, monkeypatch, versioning):
-    monkeypatch.setattr("objstore.service.lifecycle_preview._PAGE_ROWS", 3)
+    monkeypatch.setattr("objstore.service.buckets.lifecycle_preview._PAGE_ROWS", 3)
 
     async def story(web):
         await fill(web, Random(versioning), versioning)
@@ -167,7 +167,7 @@ def test_locked_versions_are_reported_until_their_retention_ends(run):
 
 
 def test_a_scan_survives_the_deletion_of_its_position_but_not_new_rules(run, monkeypatch):
-    monkeypatch.setattr("objstore.service.lifecycle_preview._PAGE_ROWS", 3)
+    monkeypatch.setattr("objstore.service.buckets.lifecycle_preview._PAGE_ROWS", 3)
 
     async def story(web):
         await set_versioning(web, "Enabled")

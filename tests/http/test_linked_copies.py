@@ -17,10 +17,10 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from objstore.cli.main import cli
-from objstore.clock import SystemClock
 from objstore.jobs.job import JobState
 from objstore.model.instant import Instant
 from objstore.model.objects import Misplaced
+from objstore.operating_system.clock import SystemClock
 from objstore.replication.linking import link_extents
 from objstore.storage.system import System
 from tests.http.conftest import open_web
@@ -100,7 +100,7 @@ def store():
 @pytest.fixture
 def bucket(store, monkeypatch):
     monkeypatch.setattr("objstore.metadata.state_machine.completion.PART_BYTES_MIN", 1)
-    monkeypatch.setattr("objstore.service.linked_copies.MERGED_BYTES_MAX", len(BODY))
+    monkeypatch.setattr("objstore.service.objects.linked_copies.MERGED_BYTES_MAX", len(BODY))
     bucket = Bucket(*store)
     bucket.collect_garbage()
     return bucket
@@ -441,7 +441,7 @@ def test_an_upgraded_store_links_only_after_its_first_rename(monkeypatch):
     async def unmarked(_control):
         """As in a store that an older release has created."""
 
-    monkeypatch.setattr("objstore.drives.directories.mark_new_store", unmarked)
+    monkeypatch.setattr("objstore.drive_management.directories.mark_new_store", unmarked)
     with quick_directory() as base, in_process(open_web(base / "a", clock=SystemClock())) as node:
         bucket = Bucket(node, [base / "a"])
         bucket.put_object("source", Body=BODY)
@@ -453,7 +453,7 @@ def test_an_upgraded_store_links_only_after_its_first_rename(monkeypatch):
 
 
 def test_a_backup_and_its_restore_keep_shared_data_shared(monkeypatch):
-    monkeypatch.setattr("objstore.integrity.backup.shards.link", lambda *_: False)  # another disk
+    monkeypatch.setattr("objstore.backup.shards.copying.link", lambda *_: False)  # another disk
     with quick_directory() as base:
         with in_process(open_web(base / "a", clock=SystemClock())) as node:
             bucket = Bucket(node, [base / "a"])

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from objstore.api.minio import app
-from objstore.service import listeners
+from objstore.service.events import listeners
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny
 from tests.kit.waiting import until

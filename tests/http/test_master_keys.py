@@ -14,7 +14,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteContr
 from objstore.config.settings import KmsSettings, Secret
 from objstore.encryption.key_ring import VERSIONS
 from objstore.encryption.key_service import KeyService
-from objstore.jobs import key_monitor, rewrap
+from objstore.jobs.security import key_monitor, rewrap
 from objstore.model.errors import KmsUnavailable
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key

@@ -13,8 +13,8 @@ from objstore.api.minio import app
 from objstore.cli.server import open_translated, translate
 from objstore.model.errors import QuorumNotReached
 from objstore.observability.health import Readiness
-from objstore.service.bucket_access import BucketAccessService
-from objstore.service.buckets import BucketService
+from objstore.service.buckets.operations import BucketService
+from objstore.service.buckets.policy import BucketAccessService
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.http.conftest import Clock, Web
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny, policy

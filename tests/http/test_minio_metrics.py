@@ -7,7 +7,7 @@ import pytest
 
 from objstore.api.minio import app
 from objstore.metadata.lookups import SqlCatalog
-from objstore.s3.hosts import HostNames
+from objstore.s3.routing.hosts import HostNames
 from objstore.server import minio_metrics
 from objstore.server.http.startup_gate import StartupGate
 from objstore.testing.raw_client import RawCall

@@ -16,14 +16,14 @@ from urllib.parse import quote, unquote_plus
 import pytest
 from structlog.testing import capture_logs
 
-from objstore.admin import targets
-from objstore.jobs import change_consumer, change_log
+from objstore.admin.replication import targets
+from objstore.jobs.events import change_consumer, change_log
 from objstore.model.errors import DriveUnavailable
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
-from objstore.service import change_feed, listeners
+from objstore.service.events import change_feed, listeners
 from objstore.testing.events import EventReceiver
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.certificates import make_certificates

@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from objstore.config.settings import KmsSettings
 from objstore.model.instant import MS_PER_DAY as DAY
-from objstore.s3.object_lock import date_text
+from objstore.s3.objects.object_lock import date_text
 from tests.http.conftest import START_MS, open_web
 from tests.http.test_forms import post, signed
 from tests.kit.clients.actor import Actor, allow, deny

@@ -16,7 +16,7 @@ from objstore.api.minio import app
 from objstore.cli.server import translate
 from objstore.model.instant import MS_PER_DAY
 from objstore.policy.minio import substitute_name
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 from objstore.server.node import open_node
 from tests.http.conftest import Clock, Web, settings_for
 from tests.http.test_access_logs import Actor, enable_as, expect_delivery, expect_denial

@@ -19,7 +19,7 @@ from objstore.scheduling.memory import BUDGET, Use
 from objstore.scheduling.ticket import Ticket
 from objstore.server.http.listener import Listener
 from objstore.server.process.memory_plan import plan_memory
-from objstore.service.spool import Spool
+from objstore.service.object_data.spool import Spool
 from tests.kit.clients.iam import Iam
 from tests.kit.clients.wire import rendered
 from tests.kit.contents import letters

@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from objstore.api.minio import app
-from objstore.iam.resources import RESOLVERS
+from objstore.iam.authorization.resources import RESOLVERS
 from tests.http.conftest import open_web
 from tests.kit.clients.actor import Actor
 from tests.kit.clients.minio_admin import SECRET, Admin, allow, cheap_key, policy

@@ -7,10 +7,10 @@ import json
 import anyio
 import pytest
 
-from objstore.integrity.backup.create import create_backup
-from objstore.integrity.backup.folder import Request
-from objstore.integrity.backup.restore import restore_backup
-from objstore.jobs.pitr import RestoreJob
+from objstore.backup.creating.create import create_backup
+from objstore.backup.creating.folder import Request
+from objstore.backup.restoring.restore import restore_backup
+from objstore.jobs.buckets.pitr import RestoreJob
 from objstore.model.instant import MS_PER_DAY
 from objstore.testing.events import EventReceiver
 from tests.http.conftest import Clock, open_web
@@ -45,7 +45,7 @@ def restored_copy(directories, tmp_path):
 @pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.system)])
 def test_each_kind_waits_until_it_is_resumed(tmp_path, monkeypatch, count) -> None:
     for name in ("_IDLE_POLL_S", "_ACTIVE_POLL_S"):
-        monkeypatch.setattr(f"objstore.jobs.change_log.{name}", 0.05)
+        monkeypatch.setattr(f"objstore.jobs.events.change_log.{name}", 0.05)
     monkeypatch.setattr("objstore.jobs.runner._RESUME_POLL_S", 0.05)
     directories, clock = [tmp_path / f"d{number}" for number in range(count)], Clock()
 

@@ -11,7 +11,7 @@ import structlog
 from objstore.api.respond import StreamAborted
 from objstore.cluster.control.problems import BEHIND, public_error
 from objstore.model.errors import AccessDenied
-from objstore.s3 import rules
+from objstore.s3.authorization import rules
 from objstore.testing.raw_client import RawCall
 
 BIG = bytes(range(256)) * 600

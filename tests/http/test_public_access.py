@@ -6,9 +6,9 @@ import json
 
 import msgspec
 
-from objstore.admin.policies import BucketAccess
-from objstore.admin.public_access import PublicGrant
-from objstore.service.policy_warnings import PolicyWarnings
+from objstore.admin.access.policies import BucketAccess
+from objstore.admin.access.public_access import PublicGrant
+from objstore.service.buckets.policy_warnings import PolicyWarnings
 from objstore.testing.raw_client import RawCall
 from tests.http.conftest import HOST
 from tests.kit.clients.browser import ANN, Browser

@@ -113,7 +113,7 @@ def test_a_locked_source_does_not_raise_the_feature_level(play, monkeypatch):
         assert await rename(client, "b", {SOURCE: "a", TOKEN: "t"}) == 403
         assert await gate.level() == before < 3
 
-    monkeypatch.setattr("objstore.drives.directories.mark_new_store", unmarked)
+    monkeypatch.setattr("objstore.drive_management.directories.mark_new_store", unmarked)
     play(story)
 
 

@@ -7,7 +7,7 @@ import shutil
 import anyio
 
 from objstore.metadata.replicas import partition
-from objstore.metadata.replicas.image_receiver import LocalReceiver
+from objstore.metadata.replicas.transfer.image_receiver import LocalReceiver
 from objstore.model.errors import DriveUnavailable
 from tests.kit.clients.scrub import ScrubClient
 from tests.kit.s3_twin.arena import quick_directory

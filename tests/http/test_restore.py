@@ -17,7 +17,7 @@ import pytest
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
-from objstore.jobs import pitr as restore_job
+from objstore.jobs.buckets import pitr as restore_job
 from objstore.model.errors import DriveUnavailable
 from objstore.service.pitr import history
 from objstore.service.pitr.writer import RestoreWriter
@@ -229,7 +229,9 @@ def test_writes_during_a_restore_are_kept(play, before, monkeypatch):
 @pytest.fixture
 def without_links(monkeypatch):
     """A multipart object that cannot be linked is copied through an upload."""
-    monkeypatch.setattr("objstore.service.linking.link_extents", AsyncMock(return_value=None))
+    monkeypatch.setattr(
+        "objstore.service.object_data.linking.link_extents", AsyncMock(return_value=None)
+    )
 
 
 @pytest.mark.usefixtures("without_links")

@@ -11,7 +11,7 @@ import anyio
 import apsw
 import pytest
 
-from objstore.jobs import pitr as restore_job
+from objstore.jobs.buckets import pitr as restore_job
 from objstore.model.restore_window import RestoreWindow
 from objstore.service.pitr import history
 from objstore.service.pitr.keys import KeyRestorer

@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from objstore.encryption.key_service import KeyService
-from objstore.jobs import pitr as restore_job
+from objstore.jobs.buckets import pitr as restore_job
 from objstore.model.errors import MasterKeyUnavailable
 from objstore.service.pitr import history
 from objstore.service.pitr.writer import RestoreWriter
@@ -312,7 +312,8 @@ def test_a_restore_by_links_fails_first_on_drives_at_their_reserve(play, monkeyp
 def test_copies_must_fit_the_drives_with_their_trash(play, monkeypatch):
     """As in an upgraded store whose feature level does not allow links yet."""
     monkeypatch.setattr(
-        "objstore.drives.directories.mark_new_store", lambda _: anyio.lowlevel.checkpoint()
+        "objstore.drive_management.directories.mark_new_store",
+        lambda _: anyio.lowlevel.checkpoint(),
     )
     usage = PosixDrive.usage
 

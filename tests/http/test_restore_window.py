@@ -13,13 +13,13 @@ import pytest
 
 from objstore.integrity.scrub import service, throttle
 from objstore.integrity.store_check import check_store
-from objstore.jobs import rewrap
+from objstore.jobs.healing.rebalance import Rebalancer
 from objstore.jobs.job import JobState
-from objstore.jobs.lifecycle import LifecycleJob
-from objstore.jobs.rebalance import Rebalancer
+from objstore.jobs.lifecycle.due_actions import LifecycleJob
+from objstore.jobs.security import rewrap
 from objstore.metadata.state_machine import lifecycle_walk, retired
 from objstore.model.restore_window import TOTALS_KEY
-from objstore.service.buckets import BucketService
+from objstore.service.buckets.operations import BucketService
 from objstore.service.pitr import window
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall

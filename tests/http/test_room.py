@@ -7,11 +7,11 @@ import os
 
 import pytest
 
-from objstore.drives import space_meter
-from objstore.drives.inventory import DriveInventory
-from objstore.free_space import Space
-from objstore.jobs.gc import TrashPurger
+from objstore.drive_management.inventory import DriveInventory
+from objstore.drive_management.monitoring import space_meter
+from objstore.jobs.cleanup.gc import TrashPurger
 from objstore.model.limits import MIB
+from objstore.operating_system.free_space import Space
 from objstore.storage import headroom
 from tests.http.test_space_on_disk import parts_of
 from tests.kit.clients.browser import Browser

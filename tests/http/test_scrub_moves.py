@@ -11,8 +11,8 @@ import pytest
 from objstore.integrity.scrub import rows, run, service, shard_walk, state, throttle
 from objstore.integrity.scrub.shards import ShardScrub
 from objstore.integrity.store_check import check_store
-from objstore.jobs import partition_walk
-from objstore.service import lost_data
+from objstore.jobs.healing import partition_walk
+from objstore.service.object_data import lost_data
 from objstore.storage.format import PREFIX_BYTES
 from tests.http.conftest import Clock
 from tests.kit.clients.restore import HOUR_S, RestoreClient

@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from objstore.config.settings import Secret
-from objstore.iam.sealing import Sealer
+from objstore.iam.state.sealing import Sealer
 from objstore.server.node import open_node
 from tests.kit.clients.actor import S3, Actor, allow, deny, open_link, policy
 

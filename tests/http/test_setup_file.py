@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.cluster.control.propagating_store import PropagatingStore
-from objstore.iam.records import account_id_of, account_named
+from objstore.iam.state.records import account_id_of, account_named
 from objstore.model.errors import Unavailable
 from objstore.setup import ledger
 from objstore.setup.export import toml_lines

@@ -12,7 +12,7 @@ from objstore.integrity.scrub.nodes import Nodes
 from objstore.integrity.store_check import check_store
 from objstore.model.errors import DriveUnavailable, Unavailable
 from objstore.replication.drive_batches import DriveBatches
-from objstore.service import linking, lost_data
+from objstore.service.object_data import linking, lost_data
 from objstore.storage.format import PREFIX_BYTES
 from objstore.storage.posix_drive import PosixDrive
 from tests.http.test_damage_remedies import (
@@ -233,7 +233,7 @@ def test_a_link_to_the_same_data_does_not_supersede_a_version(
     make_store, is_multipart, monkeypatch
 ):
     store = make_store()
-    monkeypatch.setattr("objstore.service.linked_copies.MERGED_BYTES_MAX", 0)
+    monkeypatch.setattr("objstore.service.objects.linked_copies.MERGED_BYTES_MAX", 0)
 
     async def write(web, client):
         await client.enable_versioning()

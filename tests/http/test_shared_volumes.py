@@ -10,8 +10,8 @@ import anyio
 import pytest
 
 from objstore.cli.server import open_translated, translate
-from objstore.drives.directories import DataDirectory
-from objstore.drives.monitor import DriveState, check_directory
+from objstore.drive_management.directories import DataDirectory
+from objstore.drive_management.monitoring.monitor import DriveState, check_directory
 from objstore.integrity.store_check import check_store
 from objstore.model.errors import DriveUnavailable
 from objstore.observability.health import Readiness

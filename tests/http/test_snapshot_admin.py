@@ -9,12 +9,12 @@ import anyio
 import pytest
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
+from objstore.jobs.buckets.pitr import RestoreJob
+from objstore.jobs.buckets.snapshots import SnapshotJob
 from objstore.jobs.job import JobState
 from objstore.jobs.pauses import pause_all
-from objstore.jobs.pitr import RestoreJob
-from objstore.jobs.snapshots import SnapshotJob
 from objstore.metadata.state_machine import snapshots as snapshot_commands
-from objstore.model.snapshots import Snapshot
+from objstore.model.buckets.snapshots import Snapshot
 from objstore.service.snapshots import registry
 from objstore.service.snapshots.schedules import Schedule
 from tests.http.conftest import START_MS

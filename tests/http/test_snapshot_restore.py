@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock
 import anyio
 import pytest
 
-from objstore.admin import restores
-from objstore.jobs import pitr as restore_job
+from objstore.admin.protection import restores
+from objstore.jobs.buckets import pitr as restore_job
 from objstore.model import charges
 from objstore.model.errors import DriveUnavailable
 from objstore.service.pitr import snapshots

@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from objstore.jobs.gc import GarbageCollector, TrashPurger
+from objstore.jobs.cleanup.gc import GarbageCollector, TrashPurger
 from objstore.jobs.job import JobState
 
 pytestmark = pytest.mark.system

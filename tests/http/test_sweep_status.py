@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import anyio
 
-from objstore.jobs.sweep import Sweeper
+from objstore.jobs.cleanup.sweep import Sweeper
 from objstore.storage.layout import SWEEP_NAME
 from tests.http.conftest import open_web
 from tests.kit.clients.browser import Browser
@@ -21,7 +21,7 @@ async def sweep_once(web):
 
 
 def test_an_unreadable_folder_is_reported_and_swept_alone_after_a_restart(tmp_path, monkeypatch):
-    monkeypatch.setattr("objstore.jobs.sweep._DUTY_PERCENT", 100)
+    monkeypatch.setattr("objstore.jobs.cleanup.sweep._DUTY_PERCENT", 100)
 
     async def story():
         async with open_web(tmp_path) as web:

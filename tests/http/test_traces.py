@@ -9,11 +9,11 @@ import threading
 import anyio
 import pytest
 
-from objstore import tracing
 from objstore.config.settings import LogSettings
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
 from objstore.observability import otel
+from objstore.runtime import tracing
 from objstore.server.gateway.instruments import check_instruments
 from tests.kit.fakes.otlp_receiver import otlp_environment, otlp_receiver
 from tests.kit.waiting import wait_until

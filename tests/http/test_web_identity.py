@@ -14,7 +14,7 @@ from botocore.config import Config
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from objstore.iam.errors import InvalidInput
-from objstore.iam.issuer_keys import issuer_name
+from objstore.iam.oidc.issuer_keys import issuer_name
 from objstore.server.gateway.issuer_documents import fetch_document
 from tests.kit.clients.iam import Iam, Session
 from tests.kit.clients.issuer import public_jwk, running_issuer

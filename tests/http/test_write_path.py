@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from objstore.model.instant import MS_PER_DAY
-from objstore.s3.object_lock import date_text, parse_date
+from objstore.s3.objects.object_lock import date_text, parse_date
 from tests.kit.clients.actor import S3, Actor, allow, deny
 from tests.kit.clients.browser import ANN
 

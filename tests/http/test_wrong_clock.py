@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import anyio
 
-from objstore.jobs.clock_guard import ClockGuard
-from objstore.jobs.gc import GarbageCollector, TrashPurger
-from objstore.jobs.sweep import Sweeper
+from objstore.jobs.cleanup.gc import GarbageCollector, TrashPurger
+from objstore.jobs.cleanup.sweep import Sweeper
+from objstore.jobs.monitoring.clock_guard import ClockGuard
 from objstore.model.instant import MS_PER_DAY
 from tests.http.conftest import open_web
 from tests.kit.fakes.machine_clock import MachineClock

@@ -25,8 +25,8 @@ from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.nodes import DRAINED, REMOVED
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.cluster.tolerance import TOLERANCE_KEY
-from objstore.membership.health.loss_limits import serving_limit
-from objstore.membership.health.voter_survey import (
+from objstore.health.loss_limits import serving_limit
+from objstore.health.voter_survey import (
     cut_off_nodes,
     led_in,
     partition_voters,
@@ -35,7 +35,7 @@ from objstore.membership.health.voter_survey import (
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
 from objstore.metadata.nodes.availability import FAILOVER_S
 from objstore.metadata.nodes.replication_status import ReplicationStatus
-from objstore.metadata.replicas.leader_assignments import decode_assignments
+from objstore.metadata.replicas.leadership.leader_assignments import decode_assignments
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 from objstore.replication.quorums import Place

@@ -20,7 +20,7 @@ from objstore.bucket_replication.key_queues import new_slots
 from objstore.bucket_replication.sender import SenderParts
 from objstore.bucket_replication.site_writer import SiteWriter
 from objstore.bucket_replication.transfer import Source
-from objstore.jobs.change_consumer import ConsumerTask, TaskContext
+from objstore.jobs.events.change_consumer import ConsumerTask, TaskContext
 from objstore.metadata.state_machine import commands
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.merge import find_row
@@ -30,7 +30,7 @@ from objstore.metadata.state_machine.records import (
     VersionRow,
     version_of,
 )
-from objstore.model.bucket_replication import (
+from objstore.model.buckets.replication import (
     Progress,
     Replication,
     ReplicationRule,
@@ -39,24 +39,24 @@ from objstore.model.bucket_replication import (
     progress_of,
     status_of,
 )
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import Actor, LogPage
 from objstore.model.errors import ObjstoreError
 from objstore.model.features import REPLICATION_TRACKING
 from objstore.model.instant import Instant
-from objstore.model.lifecycle import Filter, FilterForm
+from objstore.model.lifecycle.rules import Filter, FilterForm
 from objstore.model.merge import REPLICA_ORIGIN
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.object_lock import LockConfiguration
 from objstore.model.objects import ObjectVersion, Versioning
 from objstore.outbound.errors import OutboundError
+from objstore.runtime.tasks import cancel_and_wait
 from objstore.s3.decode.new_object import new_object
 from objstore.s3.errors import error_code
-from objstore.s3.merge import provenance_of
-from objstore.s3.merge_batch import EntryKind, MergeEntry
-from objstore.service.reading import ObjectReader
+from objstore.s3.objects.merge import provenance_of
+from objstore.s3.objects.merge_batch import EntryKind, MergeEntry
+from objstore.service.object_data.reading import ObjectReader
 from objstore.service.writes.objects import Merge
-from objstore.tasks import cancel_and_wait
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.fakes.memory_state import MemoryState
 

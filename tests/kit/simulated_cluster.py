@@ -24,17 +24,17 @@ from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.nodes import GATEWAY, NODES, STORAGE, record_node
 from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
 from objstore.consensus import ReplicaId
-from objstore.membership.local.catalog import publisher
 from objstore.metadata.coordinator import driver
 from objstore.metadata.nodes.availability import AvailabilityMonitor
 from objstore.metadata.nodes.bootstrap import members_of
 from objstore.metadata.nodes.coordination import Coordination
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.replicas import leader_assignments
+from objstore.metadata.replicas.leadership import leader_assignments
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
+from objstore.node_management.local.catalog import publisher
 from objstore.replication import publishing
 from objstore.replication.survival import catalog_survival
 from objstore.rpc.method import Method, Results

@@ -178,6 +178,6 @@ def open_campaign(variant: Variant, etcd_url: str) -> Iterator[Campaign]:
             patch.setattr("objstore.replication.store.SMALL_BYTES_MAX", 2 * INLINE_BYTES)
         if variant.shape == "four":  # Otherwise only leaders would serve a single client.
             patch.setattr("objstore.metadata.disk_lookups.DiskLookups.is_busy", True)
-            patch.setattr("objstore.metadata.replicas.key_shares.FIRST_SAMPLE", 1)
+            patch.setattr("objstore.metadata.replicas.reads.key_shares.FIRST_SAMPLE", 1)
         with closing(Campaign(variant, home, MovedClock(patch), etcd_url, log)) as campaign:
             yield campaign

@@ -14,15 +14,15 @@ from objstore.jobs.job import Job
 
 _INTERVALS_S = {
     "objstore.cli.scrub._POLL_S": 0.01,
-    "objstore.jobs.compress.CompressionJob.interval_s": 0.05,
+    "objstore.jobs.buckets.compress.CompressionJob.interval_s": 0.05,
     # A request wakes these two only if the coordinator serves it.
     "objstore.integrity.scrub.service._Scrubber.interval_s": 0.25,
     "objstore.integrity.scrub.service._DamageSearch.interval_s": 0.5,
-    "objstore.jobs.rebalance._POLL_S": 0.1,
-    "objstore.jobs.rebuild._IDLE_S": 0.25,
-    "objstore.jobs.change_log._SAVE_S": 0.1,
+    "objstore.jobs.healing.rebalance._POLL_S": 0.1,
+    "objstore.jobs.healing.rebuild._IDLE_S": 0.25,
+    "objstore.jobs.events.change_log._SAVE_S": 0.1,
     "objstore.jobs.runner._ROLE_POLL_S": 0.1,
-    "objstore.metadata.replicas.leader_balance.STEADY_S_MAX": 1.0,
+    "objstore.metadata.replicas.leadership.leader_balance.STEADY_S_MAX": 1.0,
 }
 _SCRUB_WAIT_S = 5.0
 

@@ -20,12 +20,12 @@ from typing import Any, NamedTuple
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
-from objstore.clock import SystemClock
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.settings import Secret, Settings, build_settings
 from objstore.jobs.job import JobState
 from objstore.metadata import partitioning
+from objstore.operating_system.clock import SystemClock
 from objstore.server.http.listener import Listener
 from objstore.server.node import Node, open_node
 from objstore.server.process.event_loop import new_event_loop

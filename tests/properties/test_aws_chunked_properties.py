@@ -8,8 +8,8 @@ import sys
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from objstore.model.checksum import ChecksumAlgorithm
-from objstore.model.digests import digest_of, encode_digest
+from objstore.model.checksums.algorithms import ChecksumAlgorithm
+from objstore.model.checksums.digests import digest_of, encode_digest
 from objstore.model.errors import Denied, InvalidRequest
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.signature import (

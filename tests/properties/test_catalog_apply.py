@@ -45,11 +45,11 @@ from objstore.metadata.state_machine.records import (
     VERSION_CODEC,
 )
 from objstore.metadata.unreplicated.transaction import Transactor
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.encryption import Encryption, EncryptionMode, WrappedKey
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
-from objstore.model.lifecycle import Expiration, Lifecycle, NoncurrentAction, Rule
+from objstore.model.lifecycle.rules import Expiration, Lifecycle, NoncurrentAction, Rule
 from objstore.model.names import BucketId, PartitionId, UploadId, VersionId
 from objstore.model.object_lock import LockConfiguration, Retention, RetentionMode
 from objstore.model.objects import ExtentBody, InlineBody, Usage, Versioning

@@ -17,10 +17,10 @@ import xxhash
 from objstore.compression import frames
 from objstore.compression.frames import FRAME_BYTES, FrameRange, decompress_whole
 from objstore.compression.streams import CompressingReader, decompressed
-from objstore.lazy_imports import zstd
 from objstore.model.errors import UnreadableData
 from objstore.model.limits import MIB
 from objstore.model.stored_form import Compression
+from objstore.runtime.lazy_imports import zstd
 from objstore.scheduling.memory import Hold
 from objstore.scheduling.ticket import Ticket
 from tests.kit.contents import letters, mixed, noise

@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from objstore.model.cors import CorsConfiguration, CorsRule
+from objstore.model.buckets.cors import CorsConfiguration, CorsRule
 from objstore.s3.cors import Question, grant_of
 
 texts = st.text("aAb.", max_size=4)

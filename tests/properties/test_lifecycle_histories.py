@@ -31,9 +31,9 @@ from objstore.metadata.state_machine.commands import (
 from objstore.metadata.state_machine.due import UPLOAD, VERSION, WALK
 from objstore.metadata.state_machine.records import PART_CODEC, version_of
 from objstore.metadata.unreplicated.transaction import Transactor
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.errors import ObjstoreError
-from objstore.model.lifecycle import (
+from objstore.model.lifecycle.rules import (
     Expiration,
     Filter,
     Lifecycle,

@@ -14,7 +14,10 @@ import msgspec
 from msgspec.structs import replace
 
 from objstore.model.instant import MS_PER_DAY as DAY
-from objstore.model.lifecycle import (
+from objstore.model.lifecycle.actions import CLASS_ORDER, Action, Due, rules_for
+from objstore.model.lifecycle.forecast import KeyForecast, KeySummary, Period
+from objstore.model.lifecycle.index import group_of
+from objstore.model.lifecycle.rules import (
     LIFECYCLE_CODEC,
     Expiration,
     Filter,
@@ -24,9 +27,6 @@ from objstore.model.lifecycle import (
     Rule,
     Transition,
 )
-from objstore.model.lifecycle_actions import CLASS_ORDER, Action, Due, rules_for
-from objstore.model.lifecycle_forecast import KeyForecast, KeySummary, Period
-from objstore.model.lifecycle_index import group_of
 from objstore.model.object_lock import ObjectLock, Retention, RetentionMode, is_protected
 from objstore.model.objects import ObjectVersion, Upload, Versioning
 

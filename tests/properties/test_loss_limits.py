@@ -24,11 +24,11 @@ from objstore.cluster.ring_builder import ReplicaRule
 from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, read_rings
 from objstore.cluster.tolerance import store_drive_tolerance, store_tolerance
 from objstore.consensus import Membership
-from objstore.jobs.rebuild import mark_for_rebuild
-from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
-from objstore.membership.health.loss_limits import Voters
-from objstore.membership.health.redundancy import RedundancyHandler
-from objstore.metadata.replicas.plan import to_demote
+from objstore.health.fault_tolerance import Survey, ToleranceHandler
+from objstore.health.loss_limits import Voters
+from objstore.health.redundancy import RedundancyHandler
+from objstore.jobs.healing.rebuild import mark_for_rebuild
+from objstore.metadata.replicas.leadership.plan import to_demote
 from objstore.model.drive_roles import role_of
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Extent
@@ -40,7 +40,7 @@ from objstore.replication.quorums import Place
 from objstore.replication.scheme import schemes_of
 from objstore.replication.write import BlockWrite
 from objstore.storage.offline_drive import OfflineDrive
-from tests.unit.membership.test_redundancy import Room, no_etcd_missing
+from tests.unit.health.test_redundancy import Room, no_etcd_missing
 
 FIRST = int(os.environ.get("OBJSTORE_SEED", "0"))
 SEEDS = range(FIRST, FIRST + int(os.environ.get("OBJSTORE_TOPOLOGIES", "50")))

@@ -23,7 +23,7 @@ from objstore.metadata.state_machine.commands import (
     UpdateAttributes,
 )
 from objstore.metadata.state_machine.records import version_of
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.errors import BadRequestError, NoSuchVersion, ObjectLocked
 from objstore.model.merge import NO_ORIGIN, Origin, Stamps
 from objstore.model.names import BucketId

@@ -17,7 +17,7 @@ from objstore.metadata.state_machine import commands as c
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.due import VERSION
 from objstore.metadata.state_machine.records import version_of
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.errors import InvariantError, ObjstoreError
 from objstore.model.instant import MS_PER_DAY as DAY
 from objstore.model.object_lock import (
@@ -28,9 +28,9 @@ from objstore.model.object_lock import (
     RetentionMode,
 )
 from objstore.model.objects import ExtentBody, Versioning
-from objstore.s3 import xml
 from objstore.s3.configurations import KINDS
-from objstore.s3.object_lock import date_text, parse_date
+from objstore.s3.objects.object_lock import date_text, parse_date
+from objstore.s3.syntax import xml
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.fakes.memory_state import MemoryState
 

@@ -26,8 +26,8 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     SetVersioning,
 )
-from objstore.model.bucket_replication import Replication
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.replication import Replication
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import FeedSettings
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.objects import ExtentBody, Versioning

@@ -7,14 +7,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from objstore.model.errors import InvalidArgument, InvalidRange, NotModified, PreconditionFailed
-from objstore.s3.conditional import evaluate_read
 from objstore.s3.encode.documents import encode_url
 from objstore.s3.encode.rows import names
 from objstore.s3.inputs import ReadConditions
-from objstore.s3.metadata import decode_words, encode_words
-from objstore.s3.ranges import apply, parse
-from objstore.s3.tokens import decode_token, encode_token
-from objstore.s3.xml import decode
+from objstore.s3.objects.conditional import evaluate_read
+from objstore.s3.objects.metadata import decode_words, encode_words
+from objstore.s3.objects.ranges import apply, parse
+from objstore.s3.syntax.tokens import decode_token, encode_token
+from objstore.s3.syntax.xml import decode
 
 MODEST = settings(max_examples=150, deadline=None)
 

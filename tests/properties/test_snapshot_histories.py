@@ -32,7 +32,7 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.metadata.state_machine.records import EXTENT_CODEC
 from objstore.metadata.unreplicated.transaction import Transactor
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.errors import NoSuchSnapshot, ObjstoreError
 from objstore.model.merge import Origin
 from objstore.model.objects import ExtentBody, Misplaced, Versioning

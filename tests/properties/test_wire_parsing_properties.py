@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
-from objstore.s3.dates import http_date, iso_date, parse_http_date
 from objstore.s3.errors import error_reply
-from objstore.s3.hosts import HostNames
 from objstore.s3.request import RawRequest
-from objstore.s3.resolve import resolve
-from objstore.s3.target import parse_headers, parse_target
-from objstore.s3.xml import NAMESPACE, Element, decode, document, tag
+from objstore.s3.routing.hosts import HostNames
+from objstore.s3.routing.resolve import resolve
+from objstore.s3.routing.target import parse_headers, parse_target
+from objstore.s3.syntax.dates import http_date, iso_date, parse_http_date
+from objstore.s3.syntax.xml import NAMESPACE, Element, decode, document, tag
 
 EXAMPLES = 200
 NAMES = HostNames(("example.com",), ("localhost",))

@@ -24,21 +24,21 @@ import msgspec
 from msgspec import inspect as types
 
 import objstore
-from objstore.drives.minio_notes import Outcome
+from objstore.drive_management.minio_notes import Outcome
 from objstore.rpc.method import BulkMethod, Method, SizedMethod
 from tests.compatibility import discovery
 from tests.compatibility.released import dump_sample
 from tests.kit.machines.mixed_cluster import MixedCluster
 
 NOT_OUR_FORMATS = (
-    "objstore.cluster.etcd.",
+    "objstore.etcd.",
     "objstore.console.openid",
     "objstore.api.minio.",
     "objstore.api.scrapes",
-    "objstore.cli.swap.process",
+    "objstore.minio_takeover.process",
     "objstore.encryption.vault_client",
-    "objstore.iam.issuer_keys",
-    "objstore.iam.web_identity",
+    "objstore.iam.oidc.issuer_keys",
+    "objstore.iam.oidc.web_identity",
     "objstore.importer.iam_admin",
     "objstore.importer.bucket_translations",
     "objstore.importer.minio.",

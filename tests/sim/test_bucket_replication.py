@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from objstore.bucket_replication import delivery, failures
 from objstore.bucket_replication.consumer import BucketReplicationConsumer
 from objstore.bucket_replication.site_writer import SiteWriter
-from objstore.jobs import change_consumer
+from objstore.jobs.events import change_consumer
 from objstore.metadata.state_machine import changes, commands, merge, objects
 from objstore.metadata.state_machine.records import version_of
 from objstore.model.errors import BucketNotEmpty, ObjectLocked

@@ -11,16 +11,11 @@ from functools import partial
 import pytest
 
 from objstore.cluster.control.store import Change, Precondition, Stamp
-from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.etcd_process import (
-    MemberCredentials,
-    member_options,
-    read_log,
-    running_etcd,
-)
-from objstore.cluster.etcd.exit_diagnosis import ExitDiagnosis
-from objstore.cluster.etcd.initial_members import NodeAddress, initial_cluster_option
-from objstore.cluster.etcd.membership import (
+from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
+from objstore.cluster.peers.secret import new_secret
+from objstore.config.control_address import EtcdSettings
+from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.membership import (
     add_learner,
     entry_of,
     list_members,
@@ -28,12 +23,17 @@ from objstore.cluster.etcd.membership import (
     promote,
     quorum_read,
 )
-from objstore.cluster.etcd.program import find_program
-from objstore.cluster.etcd.server_pool import EtcdSettings
-from objstore.cluster.etcd.store import EtcdControlStore
-from objstore.cluster.etcd.version_check import running_versions
-from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
-from objstore.cluster.peers.secret import new_secret
+from objstore.etcd.client.store import EtcdControlStore
+from objstore.etcd.initial_members import NodeAddress, initial_cluster_option
+from objstore.etcd.member.exit_diagnosis import ExitDiagnosis
+from objstore.etcd.member.process import (
+    MemberCredentials,
+    member_options,
+    read_log,
+    running_etcd,
+)
+from objstore.etcd.member.program import find_program
+from objstore.etcd.member.version_check import running_versions
 from objstore.model.errors import HistoryForgotten, Unavailable
 from objstore.outbound.http import HttpConnection
 from tests.kit.control_simulation import etcd_api

@@ -12,7 +12,7 @@ ADVICE = re.compile(
     r"|\b(delete|remove) (its|their|the) (data )?director",
     re.IGNORECASE,
 )
-PROVEN = ("objstore/integrity/backup/",)
+PROVEN = ("objstore/backup/",)
 """A restore starts with empty directories, so they hold only a copy of the backup."""
 
 

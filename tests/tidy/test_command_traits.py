@@ -15,9 +15,9 @@ import pytest
 from msgspec.structs import astuple, replace
 
 from objstore.metadata.replicas import events
-from objstore.metadata.replicas.host import ReplicaHost
-from objstore.metadata.replicas.machine import ReplicaMachine
-from objstore.metadata.replicas.unapplied import UnappliedWrites
+from objstore.metadata.replicas.hosting.host import ReplicaHost
+from objstore.metadata.replicas.inspection.unapplied import UnappliedWrites
+from objstore.metadata.replicas.writer.machine import ReplicaMachine
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.state_machine import apply
 from objstore.metadata.state_machine.commands import AnyCommand, Command, DeleteKey

@@ -26,7 +26,7 @@ HEADING = re.compile(r"objstore-node [\w -]*?(cannot|could not) [\w ]+:|objstore
 WITHOUT_STORE = {"cli/options.py", "cli/output.py", "cli/minio.py"}
 """They build examples or commands, or write a launcher."""
 PRINTED_BY_CALLER = {f"cli/cluster/{name}.py" for name in ("recover", "status", "wait")} | {
-    "cli/storage_classes.py"
+    "minio_takeover/storage_classes.py"
 }
 """Their lines reach `with_store` in another module."""
 
@@ -37,7 +37,7 @@ SETTING = re.compile(r"\b(?:[Ss]et|[Ss]ettings?|[Rr]aise|[Ll]ower) `?([a-z]+(?:_
 OTHER_PROGRAMS = {
     ("api/minio/ldap.py", "_revoke"): "mc",
     ("api/minio/remote_targets.py", "target_of"): "mc",
-    ("s3/minio_replication.py", "_decode"): "mc",
+    ("s3/extensions/minio_replication.py", "_decode"): "mc",
     ("server/library_notices.py", "_install_command"): "uv",
     ("iceberg/client_settings.py", "client_settings"): "spark-sql",
     ("server/banner.py", "_first_steps"): "aws",

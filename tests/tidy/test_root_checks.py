@@ -7,10 +7,10 @@ import ast
 USERS = {
     "is_administrator": {"policy/caller.py", "policy/decision.py"},
     "reaches_all_accounts": {
-        "admin/buckets.py",
+        "admin/buckets/listing.py",
         "api/accessible_buckets.py",
         "api/minio/store.py",
-        "service/listeners.py",
+        "service/events/listeners.py",
     },
 }
 """Attributes that are also true for narrower credentials, and the modules that evaluate the policies after reading them."""

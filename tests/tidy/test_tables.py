@@ -5,7 +5,7 @@ from __future__ import annotations
 from objstore.config.settings import setting_rows
 from objstore.model import error_kinds, errors, limits
 from objstore.s3.errors import ERROR_CODES
-from objstore.s3.operations import OPERATIONS, check_table
+from objstore.s3.routing.operations import OPERATIONS, check_table
 from tests.kit.error_classes import error_leaves
 from tools.pages.limits import kept_part, limits_page
 from tools.pages.minio_sdks import minio_sdks_page

@@ -1,4 +1,4 @@
-"""Tasks and threads start in `objstore.tasks` or in a task group, so that their failure has an owner."""
+"""Tasks and threads start in `objstore.runtime.tasks` or in a task group, so that their failure has an owner."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import re
 
 UNOWNED = re.compile(r"loop(\(\))?\.create_task\(|ensure_future\(|\bThread\(")
 ALLOWED = {
-    "threads that may never return from a hung drive": ["survey"],
-    "the supervisor": ["tasks"],
+    "threads that may never return from a hung drive": ["operating_system/hung_directories"],
+    "the supervisor": ["runtime/tasks"],
     "a thread that retries after each error, and also runs in commands": ["sqlite/index_socket"],
     "one call or request, whose caller receives the error": [
         "admin/api",
-        "membership/recovery/command",
-        "membership/control/durable_writes",
-        "membership/control/serving_leases",
+        "node_management/recovery/command",
+        "etcd/mirror/durable_writes",
+        "etcd/mirror/serving_leases",
         "metadata/nodes/catalog",
         "outbound/credentials",
         "replication/background",
@@ -32,21 +32,21 @@ ALLOWED = {
         "server/http/protocol",
     ],
     "a thread that passes each error to a caller": [
-        "child",
-        "metadata/replicas/read_thread",
+        "operating_system/child_processes",
+        "metadata/replicas/reads/read_thread",
         "metadata/sqlite/checkpointer",
-        "threads",
+        "runtime/threads",
     ],
     "a thread whose failure takes its drive out of service": ["metadata/replicas/store"],
     "only at the start or the exit": ["observability/otel", "server/process/resource_limits"],
-    "a thread that ends a child process with its parent": ["cli/swap/process"],
+    "a thread that ends a child process with its parent": ["minio_takeover/process"],
     "a thread that ends a command whose directory hangs": ["cli/directories"],
     "the link to a test's process": ["testing/events", "testing/process/owner_link"],
 }
 
 
 def test_only_listed_modules_start_their_own_tasks_and_threads(sources) -> None:
-    """Use `objstore.tasks.supervised` for a loop, and `supervised_thread` for a thread."""
+    """Use `objstore.runtime.tasks.supervised` for a loop, and `supervised_thread` for a thread."""
     found = {
         source.path
         for source in sources

@@ -1,4 +1,4 @@
-"""Tests change failure detection only through the set in `objstore.timeouts`, and cannot switch it off."""
+"""Tests change failure detection only through the set in `objstore.runtime.timeouts`, and cannot switch it off."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from objstore.timeouts import Timeouts
+from objstore.runtime.timeouts import Timeouts
 from tests.kit.machines.tuning import with_timeouts
 
 _WORDS = "STALL|STALLED|HUNG|SUSPECT|SILENT|BEAT|LEASE|PROBE|TAKEOVER|FAILOVER|DEMOTE|HEDGE|GRACE|SLOW|TIMEOUT"

@@ -62,8 +62,11 @@ OLDER_PROSE = tuple(
             "console/",
             "iam/",
             "jobs/",
-            "machine.py",
-            "membership/",
+            "node_management/",
+            "health/",
+            "etcd/",
+            "minio_takeover/",
+            "bench/",
         ),
         *("model/", "observability/", "rpc/", "s3/", "server/", "service/", "testing/"),
     )
@@ -97,7 +100,7 @@ WITH_SNAPSHOTS = (
     *(f"objstore/{name}/" for name in ("model", "policy", "s3", "server", "service", "testing")),
     *(f"objstore/metadata/{name}" for name in ("sqlite/", "state_machine/", "DESIGN.md")),
     *(f"objstore/metadata/{name}.py" for name in ("catalog", "lookups", "routing")),
-    "objstore/metadata/replicas/follower_reads.py",
+    "objstore/metadata/replicas/reads/follower_reads.py",
     *(f"objstore/integrity/{name}" for name in ("scrub/", "remedies.py", "store_")),
 )
 """The code that handles bucket snapshots or Iceberg's table snapshots, where the word needs no qualifier."""

@@ -13,8 +13,8 @@ from objstore.service.writes.path import CLIENT_COMMANDS
 WRITE_PATH = "objstore/service/writes/path.py"
 CATALOG = (
     "objstore/metadata/",
-    "objstore/service/gated_catalog.py",
-    "objstore/service/command_pipeline.py",
+    "objstore/service/writes/gated_catalog.py",
+    "objstore/service/writes/command_pipeline.py",
 )
 """The catalog and the layers that forward any command to it."""
 SUBMITS = {"submit", "submit_to", "submit_all"}
@@ -42,15 +42,15 @@ SERVER_COMMANDS = {
 }
 SERVER_USES = {
     # Key rotation wraps the same data key again, under the same master key.
-    ("objstore/jobs/rewrap.py", "RewrapKey"),
+    ("objstore/jobs/security/rewrap.py", "RewrapKey"),
     # These use the base class only to annotate their own server commands.
-    ("objstore/jobs/rebalance.py", "Command"),
-    ("objstore/jobs/rewrite.py", "Command"),
-    ("objstore/service/spread_deletion.py", "Command"),
+    ("objstore/jobs/healing/rebalance.py", "Command"),
+    ("objstore/jobs/healing/rewrite.py", "Command"),
+    ("objstore/service/bucket_partitions/spread_deletion.py", "Command"),
 }
 SERVER_WRITERS = {
     "objstore/testing/process/rollback.py",
-    "objstore/service/delivery.py",
+    "objstore/service/reports/delivery.py",
     "objstore/service/pitr/writer.py",
     "objstore/iceberg/files.py",
 }

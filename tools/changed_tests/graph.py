@@ -23,7 +23,7 @@ HARNESS = (
     "tests/kit/machines/tuning.py",
 )
 """Every test runs their hooks, so a change selects all tests. What they import counts only through a requested fixture."""
-PRELOAD_LIST = "objstore/lazy_imports.py"
+PRELOAD_LIST = "objstore/runtime/lazy_imports.py"
 """It names modules without using them."""
 _IMPORT = re.compile(r"\n *(?:from ([\w.]+) )?import (\([^)]*|.*)")
 _FIXTURE_REQUEST = re.compile(r"(?:def test|fixture\b).*?:(?:\n|  #)|usefixtures\(.*?\)", re.DOTALL)

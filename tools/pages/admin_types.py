@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, cast
 
-from objstore.admin.nodes import NodesView
 from objstore.admin.openapi import describe
+from objstore.admin.store.nodes import NodesView
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 

@@ -8,7 +8,11 @@ from typing import Final
 
 from objstore.s3.control import CONTROL_OPERATIONS
 from objstore.s3.operation import Operation
-from objstore.s3.operations import OPERATIONS, OPERATIONS_BESIDE_THE_MODEL, OPERATIONS_BY_NAME
+from objstore.s3.routing.operations import (
+    OPERATIONS,
+    OPERATIONS_BESIDE_THE_MODEL,
+    OPERATIONS_BY_NAME,
+)
 
 __all__ = ["operations_page"]
 

@@ -9,8 +9,8 @@ import re
 from pathlib import Path
 from typing import Final
 
-from objstore.membership.health.loss_limits import Voters, serving_limit
-from objstore.membership.health.planner import PlannedNode, plan_capacity
+from objstore.health.loss_limits import Voters, serving_limit
+from objstore.health.planner import PlannedNode, plan_capacity
 from objstore.model.errors import InvariantError, check
 from objstore.model.plural import counted
 from objstore.replication.quorums import Kind, Place, Quorum

@@ -50,10 +50,10 @@ from objstore.iam.errors import (
     ValidationError,
 )
 from objstore.iam.parameters import Parameters
-from objstore.machine import ThreadPool
 from objstore.model.errors import AccessDenied, Draining, InvariantError, ObjstoreError
 from objstore.observability import audit
 from objstore.observability.live_trace import LiveTrace
+from objstore.operating_system.machine import ThreadPool
 from objstore.policy.caller import Caller
 from objstore.policy.document import BUCKET_ARN
 from objstore.s3.errors import error_code

@@ -17,7 +17,7 @@ from objstore.config.minio.notify import NOTIFY_KINDS, TargetSettings, settings_
 from objstore.iam.errors import ValidationError
 from objstore.model.errors import InvalidArgument
 from objstore.model.targets import DISABLED_SUFFIX, KINDS, Target
-from objstore.service.target_checks import target_problem
+from objstore.service.targets.checks import target_problem
 
 __all__ = ["change", "changed_target", "listed_arn", "reset", "show", "shown_line"]
 

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from objstore.iam.errors import ValidationError
-from objstore.lazy_imports import aead, argon2, crypto_errors
 from objstore.model.errors import NotImplementedByStore
+from objstore.runtime.lazy_imports import aead, argon2, crypto_errors
 
 __all__ = ["BodyKey", "decrypt", "derive_key", "encrypt", "salt_of"]
 

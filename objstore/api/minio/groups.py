@@ -10,8 +10,8 @@ import msgspec
 from objstore.api.minio.policies import policy_names
 from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled
 from objstore.iam.errors import EntityAlreadyExists
-from objstore.iam.records import Entity, Kind
-from objstore.s3.dates import iso_date
+from objstore.iam.state.records import Entity, Kind
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["ROUTES"]
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 from objstore.api.minio.request import AdminRequest, Route
 from objstore.encryption.key_service import KeyService
 from objstore.model.errors import KmsUnavailable, MasterKeyUnavailable
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["ROUTES"]
 

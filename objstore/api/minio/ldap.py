@@ -8,11 +8,11 @@ from typing import Any, Final
 from objstore.api.minio.policies import attachment, changed
 from objstore.api.minio.request import AdminError, AdminRequest, Route
 from objstore.config.minio.ldap import LDAP_TEXTS
-from objstore.iam.ldap_access import policy_name
-from objstore.iam.ldap_view import mapping_name
-from objstore.iam.records import Kind, LdapMapping
+from objstore.iam.ldap.administration import policy_name
+from objstore.iam.state.ldap_view import mapping_name
+from objstore.iam.state.records import Kind, LdapMapping
 from objstore.model.distinguished_names import is_dn, readable_dn
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["ROUTES"]
 

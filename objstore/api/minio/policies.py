@@ -10,8 +10,8 @@ import msgspec
 import structlog
 
 from objstore.api.minio.request import AdminError, AdminRequest, Route, not_found
-from objstore.iam.attachments import ATTACHED_MAX
-from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
+from objstore.iam.entities.attachments import ATTACHED_MAX
+from objstore.iam.entities.managed_policies import VERSIONS_MAX, managed_policy_text
 from objstore.iam.errors import (
     ConcurrentModification,
     EntityAlreadyExists,
@@ -19,12 +19,12 @@ from objstore.iam.errors import (
     MalformedPolicyDocument,
     ValidationError,
 )
-from objstore.iam.ldap_access import policy_name
-from objstore.iam.managed import VERSIONS_MAX, managed_policy_text
-from objstore.iam.record_store import LoadedEntity
-from objstore.iam.records import Entity, Kind, ManagedPolicy
+from objstore.iam.ldap.administration import policy_name
+from objstore.iam.state.builtin_policies import READY_MADE, READY_MADE_ARN
+from objstore.iam.state.record_store import LoadedEntity
+from objstore.iam.state.records import Entity, Kind, ManagedPolicy
 from objstore.policy.minio import buckets_without_allow, from_minio, lost_permissions
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["ROUTES", "attachment", "changed", "policy_names"]
 

@@ -12,13 +12,13 @@ import msgspec
 from objstore.api.minio.request import AdminError, AdminRequest, Route
 from objstore.api.minio.store import authorized_bucket, may_on_store
 from objstore.iam.errors import Denied, ValidationError
-from objstore.model.bucket_replication import consumer_name
+from objstore.model.buckets.replication import consumer_name
 from objstore.model.host_id import is_same_store
 from objstore.model.objects import BucketRecord, Versioning
 from objstore.model.targets import Target, check_target, mc_prefix
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint
-from objstore.service.change_log import consumer_statuses
+from objstore.service.events.change_log import consumer_statuses
 
 __all__ = ["ROUTES", "RemoteTarget", "target_of"]
 

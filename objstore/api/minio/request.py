@@ -10,22 +10,22 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.encryption.key_service import KeyService
+from objstore.iam.authorization.permission import question_of
+from objstore.iam.authorization.resources import ANY_RESOURCE
 from objstore.iam.call import Answer, Handler
-from objstore.iam.directory import Directory
 from objstore.iam.errors import Denied, ValidationError
-from objstore.iam.ldap_access import LdapAccess
-from objstore.iam.permission import question_of
-from objstore.iam.records import account_named
+from objstore.iam.ldap.administration import LdapAccess
 from objstore.iam.request import AdminError, IamRequest, not_found
-from objstore.iam.resources import ANY_RESOURCE
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.records import account_named
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
 from objstore.policy.decision import decide
-from objstore.service.compression_policy import CompressionPolicy
-from objstore.service.identities import ROOT
+from objstore.service.access.identities import ROOT
+from objstore.service.object_data.compression_policy import CompressionPolicy
 from objstore.service.registry import BucketRegistry
-from objstore.service.replication_rules import ReplicationRules
-from objstore.service.targets import TargetRegistry
+from objstore.service.replicas.rules import ReplicationRules
+from objstore.service.targets.registry import TargetRegistry
 
 __all__ = ["AdminError", "AdminRequest", "Backend", "Route", "is_enabled", "not_found"]
 

@@ -1,4 +1,4 @@
-"""Routes for service accounts, which `mc` also calls access keys. Their rules are in `iam/service_accounts.py`."""
+"""Routes for service accounts, which `mc` also calls access keys. Their rules are in `iam/access_keys/service_accounts.py`."""
 
 from __future__ import annotations
 
@@ -12,16 +12,9 @@ import msgspec
 from msgspec.structs import replace
 
 from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled
-from objstore.iam import service_accounts
-from objstore.iam.errors import Denied
-from objstore.iam.ldap_view import LDAP_ID_PREFIX
-from objstore.iam.oidc_keys import OidcKeys, subject_of
-from objstore.iam.oidc_view import owner_id_of
-from objstore.iam.parameters import OIDC_NAME_PREFIX
-from objstore.iam.permission import require_on_oidc_keys
-from objstore.iam.record_store import LoadedEntity
-from objstore.iam.records import Kind, LdapIdentity, OidcSignIn, ServiceAccount
-from objstore.iam.service_accounts import (
+from objstore.iam.access_keys import service_accounts
+from objstore.iam.access_keys.oidc_keys import OidcKeys, subject_of
+from objstore.iam.access_keys.service_accounts import (
     KeyChange,
     Owner,
     account_name,
@@ -30,11 +23,18 @@ from objstore.iam.service_accounts import (
     require_on_key,
     user_of,
 )
-from objstore.iam.users import new_id, new_secret
+from objstore.iam.authorization.permission import require_on_oidc_keys
+from objstore.iam.entities.users import new_id, new_secret
+from objstore.iam.errors import Denied
+from objstore.iam.parameters import OIDC_NAME_PREFIX
+from objstore.iam.state.ldap_view import LDAP_ID_PREFIX
+from objstore.iam.state.oidc_view import owner_id_of
+from objstore.iam.state.record_store import LoadedEntity
+from objstore.iam.state.records import Kind, LdapIdentity, OidcSignIn, ServiceAccount
 from objstore.model.instant import Instant
 from objstore.observability import audit
 from objstore.policy.enforceability import listed
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["ROUTES"]
 

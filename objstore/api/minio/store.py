@@ -12,18 +12,18 @@ from objstore import __version__
 from objstore.api.minio.config_targets import listed_arn
 from objstore.api.minio.request import AdminError, AdminRequest, Route
 from objstore.cluster.drive_capacities import read_drive_counts
+from objstore.iam.authorization.permission import question_of
+from objstore.iam.authorization.resources import ANY_RESOURCE, Resource
 from objstore.iam.errors import Denied
-from objstore.iam.permission import question_of
-from objstore.iam.records import account_named
-from objstore.iam.resources import ANY_RESOURCE, Resource
+from objstore.iam.state.records import account_named
 from objstore.model.drive_roles import CATALOG_ROLE
 from objstore.model.errors import NoSuchBucket, Unavailable
 from objstore.model.objects import BucketRecord, Quota, Usage
 from objstore.policy.decision import ApplicablePolicies, decide
 from objstore.policy.document import BUCKET_ARN
-from objstore.s3.access import rights_of
-from objstore.s3.dates import iso_date
-from objstore.service.identities import ROOT
+from objstore.s3.authorization.access import rights_of
+from objstore.s3.syntax.dates import iso_date
+from objstore.service.access.identities import ROOT
 
 __all__ = ["ROUTES", "authorized_bucket", "describe_servers", "may_on_store", "node_states"]
 

@@ -21,9 +21,9 @@ from objstore.iam.errors import ValidationError
 from objstore.model.errors import ClientDisconnected, ObjstoreError, Unavailable
 from objstore.model.instant import Clock
 from objstore.observability.live_trace import Batch, EntryQueue, LiveTrace, Poll, Selection
-from objstore.s3.dates import iso_date
+from objstore.runtime.tasks import background, wait_for_event
 from objstore.s3.reply import HeaderPairs
-from objstore.tasks import background, wait_for_event
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["ROUTES", "TraceRequest", "TraceStream", "parse_threshold"]
 

@@ -9,20 +9,20 @@ import msgspec
 
 from objstore.api.minio.policies import policy_names
 from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled
-from objstore.iam.errors import (
-    ConcurrentModification,
-    EntityAlreadyExists,
-    LimitExceeded,
-)
-from objstore.iam.records import AccessKey, Entity, Kind
-from objstore.iam.users import (
+from objstore.iam.entities.users import (
     KEYS_MAX,
     chosen_key,
     new_id,
     with_secret,
     with_status,
 )
-from objstore.s3.dates import iso_date
+from objstore.iam.errors import (
+    ConcurrentModification,
+    EntityAlreadyExists,
+    LimitExceeded,
+)
+from objstore.iam.state.records import AccessKey, Entity, Kind
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["ROUTES"]
 

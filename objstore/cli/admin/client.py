@@ -27,28 +27,28 @@ from objstore.cli.directories import reach_store
 from objstore.cli.errors import RequestError
 from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.cli.output import suggest
-from objstore.clock import SystemClock
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.root_keys import ROOT_KEYS_FILE, RootKeys, stored_root_keys
 from objstore.config.settings import ClusterSettings, Secret, Settings
 from objstore.config.sources import load_settings
 from objstore.config.text import printable
 from objstore.config.volumes import has_store, hung_error
-from objstore.drives.file_owners import require_readable
-from objstore.drives.labels import of_main_store
-from objstore.drives.read_only import is_in_use, require_unchanged
+from objstore.drive_management.startup.file_owners import require_readable
+from objstore.drive_management.startup.labels import of_main_store
+from objstore.drive_management.startup.read_only import is_in_use, require_unchanged
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.observability.logs import configure_logs
+from objstore.operating_system.clock import SystemClock
+from objstore.operating_system.hung_directories import hangs, reachable, responding
 from objstore.outbound.tls import client_context
+from objstore.runtime.tasks import background
 from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
 from objstore.server.node import open_node
 from objstore.server.request_path import Mode
 from objstore.storage.layout import read_identity
-from objstore.survey import hangs, reachable, responding
-from objstore.tasks import background
 
 __all__ = ["AdminClient", "administration", "signed_headers"]
 

@@ -37,7 +37,7 @@ def admin_command(
 
     Every command has --json. A function that prints anything takes `is_json`; for the others, the output is `{"ok": true}`.
     `reads` says whether the command only reads, always or for the given parameters. So does every --dry-run. On a stopped
-    store, such a command changes and locks nothing (`objstore.drives.read_only`).
+    store, such a command changes and locks nothing (`objstore.drive_management.startup.read_only`).
     """
 
     def make(

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from objstore.config.root_keys import DEV_ACCESS_KEY, DEV_SECRET_KEY, stored_root_keys
 from objstore.config.settings import AccessSettings, Secret
 from objstore.model.startup import StartupError
-from objstore.survey import reachable
+from objstore.operating_system.hung_directories import reachable
 
 __all__ = ["Credentials", "aws_credentials", "trial_credentials"]
 

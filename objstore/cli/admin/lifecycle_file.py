@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from xml.parsers import expat
 
 from objstore.config.text import decode, name_odd_character, plain
-from objstore.s3.aws_json import from_json, to_xml, unique_members
+from objstore.s3.configurations.aws_json import from_json, to_xml, unique_members
 
 __all__ = ["RuleFile", "read_rule_file"]
 

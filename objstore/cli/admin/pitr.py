@@ -17,10 +17,10 @@ from objstore.cli.confirmation import confirm, will_ask, yes_option
 from objstore.cli.errors import RequestError
 from objstore.cli.options import Parsed, command_group, duration, option_group
 from objstore.cli.output import echo, echo_response, echo_row, show_progress, suggest, with_store
-from objstore.clock import SystemClock
 from objstore.config.quantities import format_duration, parse_duration
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
+from objstore.operating_system.clock import SystemClock
 
 __all__ = ["change_lines", "pitr", "restore_options", "run_restore"]
 

@@ -13,7 +13,7 @@ from objstore.cli.admin import api
 from objstore.cli.errors import RequestError
 from objstore.config.text import decode, name_odd_character, plain
 from objstore.iam.bucket_permissions import bucket_permissions
-from objstore.iam.builtin_policies import READY_MADE
+from objstore.iam.state.builtin_policies import READY_MADE
 
 __all__ = [
     "all_policies",

@@ -19,7 +19,7 @@ from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
-    from objstore.drives.space_meter import Space
+    from objstore.drive_management.monitoring.space_meter import Space
 
 __all__ = ["read_details", "space_lines", "status"]
 
@@ -72,8 +72,8 @@ async def _health(client: api.Client) -> api.HealthReport:
     except RequestError as error:
         if error.code != "NoSuchPath":
             raise
-    from objstore.membership.health.diagnosis import Problem  # noqa: PLC0415 - keeps --help fast
-    from objstore.membership.health.report import conclude  # noqa: PLC0415 - likewise
+    from objstore.health.diagnosis import Problem  # noqa: PLC0415 - keeps --help fast
+    from objstore.health.report import conclude  # noqa: PLC0415 - likewise
 
     tolerance = await api.optional(
         client, api.FaultTolerance, "tolerance", "The fault tolerance is unknown"

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from objstore.cli.bench.units import parse_list
+from objstore.bench.units import parse_list
 from objstore.cli.options import Parsed, RespondingPath, WatchedDirectory, duration, hidden_flag
 from objstore.cli.output import show_progress
 from objstore.config.quantities import parse_size
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
-    from objstore.cli.bench.results import Figures
-    from objstore.cli.bench.session import Plan
+    from objstore.bench.results import Figures
+    from objstore.bench.session import Plan
 
 __all__ = ["bench"]
 
@@ -72,7 +72,7 @@ def _case(text: str) -> str:
 
 
 def _size(text: str) -> int:
-    from objstore.cli.bench.bodies import BODY_BYTES_MAX  # noqa: PLC0415 - see the module docstring
+    from objstore.bench.bodies import BODY_BYTES_MAX  # noqa: PLC0415 - see the module docstring
 
     size = parse_size(text)
     if size > BODY_BYTES_MAX:
@@ -226,8 +226,8 @@ def _run(options: dict[str, Any]) -> int:
 
 
 def _measure(options: dict[str, Any], data: Path | None) -> int:
+    from objstore.bench.session import run_plan  # noqa: PLC0415
     from objstore.cli.bench.screen import Terminal, heading  # noqa: PLC0415
-    from objstore.cli.bench.session import run_plan  # noqa: PLC0415
     from objstore.server.process.event_loop import new_event_loop  # noqa: PLC0415
 
     plan = _plan(options)
@@ -259,7 +259,7 @@ def _show(rows: list[Figures], out: Any) -> None:
 def _plan(options: dict[str, Any]) -> Plan:
     import secrets  # noqa: PLC0415
 
-    from objstore.cli.bench.session import Plan, measurements  # noqa: PLC0415
+    from objstore.bench.session import Plan, measurements  # noqa: PLC0415
 
     plan = Plan(
         target=_target(options),
@@ -281,8 +281,8 @@ def _plan(options: dict[str, Any]) -> Plan:
 
 
 def _target(options: dict[str, Any]) -> Any:
-    from objstore.cli.bench.signer import Credentials  # noqa: PLC0415
-    from objstore.cli.bench.target import Target, parse_endpoint  # noqa: PLC0415
+    from objstore.bench.signer import Credentials  # noqa: PLC0415
+    from objstore.bench.target import Target, parse_endpoint  # noqa: PLC0415
     from objstore.config.settings import Secret  # noqa: PLC0415
 
     access_key, secret_key = options["access_key"], options["secret_key"]

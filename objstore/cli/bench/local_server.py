@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from objstore import machine
 from objstore.cli.healthcheck import ask_readiness
 from objstore.model.startup import StartupError
+from objstore.operating_system import machine
 
 __all__ = ["LocalServer", "free_port", "own_server", "serving"]
 

@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from objstore.cli.bench.cases import CASES
-from objstore.cli.bench.results import Figures
-from objstore.cli.bench.units import render_size
+from objstore.bench.cases import CASES
+from objstore.bench.results import Figures
+from objstore.bench.units import render_size
 from objstore.model.plural import counted
 
 __all__ = ["error_lines", "progress_line", "table"]

@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import IO, Any
 
 from objstore import __version__
-from objstore.cli.bench.load import Progress
-from objstore.cli.bench.machine import commit, file_system, machine
+from objstore.bench.load import Progress
+from objstore.bench.machine import commit, file_system, machine
+from objstore.bench.results import Figures
+from objstore.bench.session import Plan, Screen, measurements
 from objstore.cli.bench.report import progress_line
-from objstore.cli.bench.results import Figures
-from objstore.cli.bench.session import Plan, Screen, measurements
 from objstore.cli.output import show_progress
-from objstore.clock import SystemClock
 from objstore.model.plural import counted
+from objstore.operating_system.clock import SystemClock
 
 __all__ = ["Terminal", "heading"]
 

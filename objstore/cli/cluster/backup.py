@@ -16,10 +16,10 @@ from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, Item
-from objstore.drives.control_mirror import FOLDER
-from objstore.drives.discovery import missing_mount
-from objstore.membership.control.backup import SavedControl, decode_saved, restored_content
-from objstore.membership.control.rebuild import fetch_saved
+from objstore.drive_management.startup.control_mirror import FOLDER
+from objstore.drive_management.startup.discovery import missing_mount
+from objstore.etcd.recovery.backup import SavedControl, decode_saved, restored_content
+from objstore.etcd.recovery.rebuild import fetch_saved
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.startup import StartupError
 from objstore.sqlite.file import OBSTACLES

@@ -11,8 +11,11 @@ from pathlib import Path
 from typing import Final
 
 from objstore import __version__
+from objstore.backup.catalog.cluster_spool import Spool
+from objstore.backup.catalog.control_export import ControlExport
+from objstore.backup.creating.cluster import Reading
+from objstore.backup.creating.one_copy import ALL_PARTITIONS
 from objstore.cli.cluster.connection import Given, call_node, node_settings
-from objstore.clock import SystemClock
 from objstore.cluster.control.store import Item
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.peers.credentials import credentials_of
@@ -24,23 +27,20 @@ from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.nodes import own_node
 from objstore.config.root_keys import root_key_files
-from objstore.drives.cluster_drives import ClusterDrives
-from objstore.drives.last_backup import bounded
-from objstore.integrity.backup.cluster import Reading
-from objstore.integrity.backup.cluster_spool import Spool
-from objstore.integrity.backup.control_export import ControlExport
-from objstore.integrity.backup.one_copy import ALL_PARTITIONS
-from objstore.membership.control.backup import SavedControl, decode_saved
-from objstore.membership.control.rebuild import fetch_saved
-from objstore.membership.health.backups import RECORD_BACKUP, RECORD_RESULT
-from objstore.membership.joining.root_keys import unseal_root_keys
+from objstore.drive_management.cluster_drives import ClusterDrives
+from objstore.drive_management.last_backup import bounded
+from objstore.etcd.recovery.backup import SavedControl, decode_saved
+from objstore.etcd.recovery.rebuild import fetch_saved
+from objstore.health.backups import RECORD_BACKUP, RECORD_RESULT
 from objstore.metadata.nodes.export import CUT, EXPORT_PARTITION, HOLD, LED, RELEASE, ExportRequest
-from objstore.model.backup_result import BackupResult
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.names import PartitionId
+from objstore.model.reports.backup_result import BackupResult
 from objstore.model.startup import StartupError
+from objstore.node_management.joining.root_keys import unseal_root_keys
+from objstore.operating_system.clock import SystemClock
 from objstore.rpc.router import is_unknown_method
-from objstore.tasks import background, gather
+from objstore.runtime.tasks import background, gather
 
 __all__ = ["RemoteCluster", "find_cluster"]
 

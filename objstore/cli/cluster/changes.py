@@ -11,9 +11,9 @@ import msgspec
 from objstore.cli.cluster.connection import Given, call_node
 from objstore.cli.healing import duration_text, progress_text
 from objstore.cli.output import format_size
-from objstore.jobs.rebalance_progress import obstacle
-from objstore.membership.nodes.changes import CHANGE, ChangeRequest, Outlook
+from objstore.jobs.healing.rebalance_progress import obstacle
 from objstore.model.plural import counted
+from objstore.node_management.changes.requests import CHANGE, ChangeRequest, Outlook
 
 __all__ = ["ask_for_change", "plan_lines"]
 

@@ -11,7 +11,7 @@ from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.output import echo_response, show_progress, with_store
 from objstore.integrity.cluster_check import SLICE, CheckRequest, SeenSlice
 from objstore.integrity.store_check import OBJECTS_NAMED_MAX, CheckedDirectory, StoreCheck
-from objstore.metadata.replicas.comparison import Agreement
+from objstore.metadata.replicas.inspection.comparison import Agreement
 from objstore.model.names import PartitionId
 from objstore.rpc.client import Client
 

@@ -331,7 +331,7 @@ def pause(target: _Node, *, is_json: bool) -> int:
 @_on_node(changes=True)
 def resume(target: _Node, *, is_json: bool) -> int:
     from objstore.cli.cluster.changes import ask_for_change  # noqa: PLC0415
-    from objstore.jobs.heal_throttle import THROTTLE_DEFAULT  # noqa: PLC0415
+    from objstore.jobs.healing.throttle import THROTTLE_DEFAULT  # noqa: PLC0415
 
     _, outlook = ask_for_change(*target, {"is_trial": True})
     return _change(target, is_json=is_json, pace=outlook.pace or THROTTLE_DEFAULT)
@@ -437,7 +437,7 @@ def recover(
 ) -> int:
     from objstore.cli.cluster.connection import dial_node  # noqa: PLC0415
     from objstore.cli.cluster.recover import result_lines, run_recovery, show_plan  # noqa: PLC0415
-    from objstore.membership.recovery.command import RecoverCommand  # noqa: PLC0415
+    from objstore.node_management.recovery.command import RecoverCommand  # noqa: PLC0415
 
     command = RecoverCommand(without, dry_run, discard_drained_data)
     show = partial(click.echo, err=is_json)
@@ -472,7 +472,7 @@ def recover(
 @_on_node(changes=True)
 def resolve(target: _Node, *, keep: Literal["mirror", "etcd"] | None, is_json: bool) -> int:
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415
-    from objstore.membership.control.repair import RESOLVE  # noqa: PLC0415
+    from objstore.etcd.mirror.repair import RESOLVE  # noqa: PLC0415
 
     if keep is not None:
         confirm(

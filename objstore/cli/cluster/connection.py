@@ -9,7 +9,6 @@ from typing import Final, TypeVar
 
 from objstore import __version__
 from objstore.cli.errors import NodeUnavailable, UnknownOutcome
-from objstore.clock import SystemClock
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.dial import dial
 from objstore.cluster.peers.handshake import Handshake
@@ -20,6 +19,7 @@ from objstore.config.settings import ClusterSettings
 from objstore.config.sources import load_settings
 from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.startup import StartupError
+from objstore.operating_system.clock import SystemClock
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import is_unknown_method

@@ -11,14 +11,14 @@ import msgspec
 
 from objstore.cli.cluster.backup import time_of
 from objstore.cli.output import echo
-from objstore.membership.control.rebuild import RECOVER
-from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoverCommand
-from objstore.membership.recovery.report import RecoveryReport, ShardLoss
+from objstore.etcd.recovery.rebuild import RECOVER
 from objstore.model.errors import Unavailable
 from objstore.model.plural import counted
+from objstore.node_management.recovery.command import RECOVER_CLUSTER, RecoverCommand
+from objstore.node_management.recovery.report import RecoveryReport, ShardLoss
 from objstore.rpc.client import Client
 from objstore.rpc.router import is_unknown_method
-from objstore.tasks import background
+from objstore.runtime.tasks import background
 
 __all__ = ["plan_lines", "result_lines", "run_recovery", "show_plan"]
 

@@ -21,17 +21,17 @@ from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
-from objstore.drives.space_meter import SPACE, Space
+from objstore.drive_management.monitoring.space_meter import SPACE, Space
+from objstore.etcd.node_role import ETCD_VERSIONS
+from objstore.health.diagnosis import PROBLEMS, Problem, attempt
+from objstore.health.fault_tolerance import FAULT_TOLERANCE
+from objstore.health.redundancy import SAFETY
+from objstore.health.report import HEALTH, HealthChecks, HealthReport
 from objstore.jobs.heal_progress import HEALING, HealingStatus
-from objstore.membership.control.etcd_node import ETCD_VERSIONS
-from objstore.membership.health.diagnosis import PROBLEMS, Problem, attempt
-from objstore.membership.health.fault_tolerance import FAULT_TOLERANCE
-from objstore.membership.health.redundancy import SAFETY
-from objstore.membership.health.report import HEALTH, HealthChecks, HealthReport
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import Client
 from objstore.rpc.router import is_unknown_method
-from objstore.service.policy_warnings import POLICY_WARNINGS, PolicyWarning
+from objstore.service.buckets.policy_warnings import POLICY_WARNINGS, PolicyWarning
 
 __all__ = [
     "ClusterStatus",

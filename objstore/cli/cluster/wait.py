@@ -18,11 +18,11 @@ import msgspec
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.cluster.status import query_health
 from objstore.cli.errors import NodeUnavailable, UnknownOutcome
-from objstore.jobs.rebalance_progress import loss_advice
-from objstore.membership.health.diagnosis import DRIVE_HEALING, UNRECOVERABLE
-from objstore.membership.health.redundancy import Redundancy, line_of
-from objstore.membership.health.report import HealthReport
-from objstore.membership.nodes.changes import CHANGE, ChangeRequest, Outlook
+from objstore.health.diagnosis import DRIVE_HEALING, UNRECOVERABLE
+from objstore.health.redundancy import Redundancy, line_of
+from objstore.health.report import HealthReport
+from objstore.jobs.healing.rebalance_progress import loss_advice
+from objstore.node_management.changes.requests import CHANGE, ChangeRequest, Outlook
 from objstore.rpc.client import Client
 
 __all__ = ["WaitState", "wait_until_settled"]

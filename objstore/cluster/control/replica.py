@@ -21,10 +21,10 @@ from objstore.cluster.control.lineage import ControlDump
 from objstore.cluster.control.reader import DUMP_KEY
 from objstore.cluster.control.store import Change, Item
 from objstore.cluster.control.writer import PRUNE_EVERY, ControlWriter, is_large, prune_point
-from objstore.machine import ThreadPool
 from objstore.model.errors import CorruptRecord, DriveUnavailable
+from objstore.operating_system.hung_directories import await_server, hangs
+from objstore.operating_system.machine import ThreadPool
 from objstore.sqlite.ballast import SUFFIX
-from objstore.survey import await_server, hangs
 
 __all__ = ["HISTORY_COUNT", "MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 

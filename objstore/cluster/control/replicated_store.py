@@ -26,7 +26,6 @@ from typing import Final, Self
 import apsw
 import msgspec
 
-from objstore import timeouts
 from objstore.cluster.control.replica import MEMBERS_KEY, TERM_KEY, ControlReplica, ControlState
 from objstore.cluster.control.store import Change, Item, check_value
 from objstore.model.drive_roles import is_catalog_drive
@@ -37,8 +36,9 @@ from objstore.model.errors import (
     QuorumNotReached,
     StorageFull,
 )
+from objstore.operating_system.hung_directories import attempt
+from objstore.runtime import timeouts
 from objstore.sqlite.full_errors import FullAtSyncError
-from objstore.survey import attempt
 
 __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 

@@ -22,8 +22,8 @@ import apsw
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import Change, Item, check_value
 from objstore.cluster.control.writer import ControlWriter
-from objstore.machine import ThreadPool
 from objstore.model.errors import DriveUnavailable, StorageFull
+from objstore.operating_system.machine import ThreadPool
 
 __all__ = ["CONTROL_FILE_NAME", "SqliteControlStore"]
 

@@ -19,7 +19,6 @@ from functools import partial
 from time import monotonic
 from typing import Final, NamedTuple
 
-from objstore import machine, tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     Allocator,
@@ -32,10 +31,12 @@ from objstore.cluster.peers.dial import CONNECT_S
 from objstore.cluster.peers.handshake import ClockReading, ConnectionKind, preamble
 from objstore.cluster.peers.local_node import HandshakeRejected, LocalNode
 from objstore.model.errors import CorruptRecord, SlowDown, Unavailable, error_from_parts
+from objstore.operating_system import machine
 from objstore.rpc.client import Buffer
 from objstore.rpc.method import CONTROL_METHODS
 from objstore.rpc.tcp import HANDSHAKE_S
-from objstore.threads import ThreadCall, Threads
+from objstore.runtime import tracing
+from objstore.runtime.threads import ThreadCall, Threads
 
 __all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 

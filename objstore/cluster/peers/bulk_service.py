@@ -11,7 +11,6 @@ from typing import Final, TypeAlias
 
 import structlog
 
-from objstore import machine, tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     Allocator,
@@ -30,9 +29,11 @@ from objstore.model.errors import (
     InvariantError,
     ObjstoreError,
 )
+from objstore.operating_system import machine
 from objstore.rpc.client import Buffer
 from objstore.rpc.router import Router
 from objstore.rpc.tcp import HANDSHAKE_S
+from objstore.runtime import tracing
 
 __all__ = ["BulkService"]
 

@@ -22,7 +22,6 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from objstore import machine
 from objstore.cluster.peers.credentials import Credentials
 from objstore.cluster.peers.handshake import (
     LENGTH_BYTES,
@@ -35,6 +34,7 @@ from objstore.cluster.peers.handshake import (
 from objstore.cluster.peers.sealed_payload import KEY_BYTES, STEP_BYTES, receive_sealed, send_sealed
 from objstore.model.errors import CorruptRecord
 from objstore.model.limits import KIB, MIB
+from objstore.operating_system import machine
 from objstore.rpc.client import Buffer
 
 __all__ = [

@@ -32,9 +32,9 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from objstore import machine
 from objstore.cluster.peers.handshake import SECRET_ID_BYTES
 from objstore.cluster.peers.secret import ClusterSecret
+from objstore.operating_system import machine
 
 __all__ = [
     "Credentials",

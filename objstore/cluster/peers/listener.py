@@ -35,7 +35,7 @@ from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.framed_transport import FramedConnection, TransportLimits
 from objstore.rpc.router import Router
 from objstore.rpc.tcp import HANDSHAKE_S, TLS_SHUTDOWN_S
-from objstore.tasks import supervise
+from objstore.runtime.tasks import supervise
 
 __all__ = ["PeerListener", "TakeBulk"]
 

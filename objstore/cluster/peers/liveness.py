@@ -17,7 +17,7 @@ from objstore.cluster.failure_detector import (
 )
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import NodeId
-from objstore.tasks import QUIET_S, Changes, TimedEvent, until_tick, wait_for_event
+from objstore.runtime.tasks import QUIET_S, Changes, TimedEvent, until_tick, wait_for_event
 
 __all__ = ["LivenessMonitor"]
 

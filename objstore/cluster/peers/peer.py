@@ -25,7 +25,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.method import CONTROL_METHODS, Method
-from objstore.tasks import QUIET_S, until_tick, wait_for_event
+from objstore.runtime.tasks import QUIET_S, until_tick, wait_for_event
 
 __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 

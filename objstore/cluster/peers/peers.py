@@ -23,7 +23,7 @@ from objstore.cluster.peers.peer import BEAT, Beat, NodeView, Peer
 from objstore.cluster.peers.roster import DiscoveryReport, Roster
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.tasks import TaskScope
+from objstore.runtime.tasks import TaskScope
 
 __all__ = ["DISCOVER", "VIEWS", "Peers"]
 
@@ -161,7 +161,7 @@ class Peers:
                 for peer in tuple(self.others):
                     await peer.tried.wait()
         if any(peer.expels for peer in self.others):
-            return ()  # `membership.recovery.expulsion` records this and stops the node.
+            return ()  # `node_management.recovery.expulsion` records this and stops the node.
         if copies := tuple(peer.refusal for peer in self.others if peer.is_copy and peer.refusal):
             return copies
         if any(peer.is_connected and not peer.objection for peer in self.others):

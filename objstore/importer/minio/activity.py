@@ -14,11 +14,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from objstore import machine
 from objstore.config.minio.variables import parse_env_file
 from objstore.config.minio.volumes import expand
 from objstore.config.volumes import MINIO_NAME
 from objstore.model.startup import StartupError
+from objstore.operating_system import machine
 
 __all__ = ["activity_stamp", "require_stopped"]
 

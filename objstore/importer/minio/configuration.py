@@ -11,7 +11,7 @@ import msgspec
 from objstore.importer.bucket_settings import LOCK_ENABLED
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError
-from objstore.s3.xml import document, tag
+from objstore.s3.syntax.xml import document, tag
 
 __all__ = ["SystemFiles", "bucket_documents", "decode_json"]
 

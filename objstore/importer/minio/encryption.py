@@ -22,8 +22,8 @@ from objstore.importer.listing import CUSTOMER_KEY
 from objstore.importer.minio.frames import frames
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
-from objstore.lazy_imports import aead, crypto_errors, load
 from objstore.model.errors import NotImplementedByStore
+from objstore.runtime.lazy_imports import aead, crypto_errors, load
 
 __all__ = ["ObjectKey", "decrypt_config", "plain_size", "unseal"]
 

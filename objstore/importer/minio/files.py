@@ -8,9 +8,9 @@ from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from typing import Final
 
-from objstore import machine
 from objstore.model.limits import MIB
 from objstore.model.system_entries import is_system_entry
+from objstore.operating_system import machine
 
 __all__ = [
     "ABSENT",

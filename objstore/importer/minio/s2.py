@@ -7,7 +7,7 @@ from typing import Final
 
 from objstore.importer.minio.frames import frames
 from objstore.importer.records import DamageError
-from objstore.model.crcs import crc32c
+from objstore.model.checksums.crcs import crc32c
 
 __all__ = ["decompress"]
 

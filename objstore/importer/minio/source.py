@@ -28,7 +28,7 @@ from objstore.importer.report import Report
 from objstore.model.instant import Clock
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
-from objstore.threads import ThreadCall, Threads
+from objstore.runtime.threads import ThreadCall, Threads
 
 __all__ = ["DriveBucket", "DriveReader"]
 

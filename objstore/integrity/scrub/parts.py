@@ -7,15 +7,15 @@ from dataclasses import dataclass
 
 from objstore.cluster.control.store import ControlStore
 from objstore.config.settings import StorageSettings
-from objstore.drives.directories import DataDirectory
-from objstore.jobs.rebalance import NodeCatalog
-from objstore.jobs.repair import Repairer
-from objstore.metadata.replicas.host import ReplicaHost
+from objstore.drive_management.directories import DataDirectory
+from objstore.jobs.healing.rebalance import NodeCatalog
+from objstore.jobs.healing.repair import Repairer
+from objstore.metadata.replicas.hosting.host import ReplicaHost
 from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.instant import Clock
 from objstore.replication.locations import Drives, ShardLocations
 from objstore.rpc.client import RemoteNode
-from objstore.service.lost_data import LostData
+from objstore.service.object_data.lost_data import LostData
 from objstore.service.registry import BucketRegistry
 from objstore.storage import PosixDrive
 

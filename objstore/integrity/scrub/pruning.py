@@ -22,7 +22,7 @@ from objstore.model.names import ObjectKey, PartitionId, VersionId
 from objstore.model.objects import BucketRecord, Extent
 from objstore.model.restore_window import KEPT, RETIRED, object_key_of
 from objstore.rpc.method import SizedMethod
-from objstore.service.lost_data import NEW, mark_key
+from objstore.service.object_data.lost_data import NEW, mark_key
 
 __all__ = ["current_extent", "dismiss", "is_superseded", "prune", "snapshots_holding"]
 

@@ -1,4 +1,4 @@
-"""The search for all names of data that was found unreadable (`objstore.service.lost_data`).
+"""The search for all names of data that was found unreadable (`objstore.service.object_data.lost_data`).
 
 No index leads from data to its names, so the search reads the rows of one replica of each partition. It verifies only the shards
 of marked data. One search serves all marks that wait at its start, and it starts again after a restart or an election.
@@ -19,7 +19,7 @@ from objstore.integrity.scrub.state import PassRecord
 from objstore.integrity.scrub.throttle import Throttle
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
-from objstore.service.lost_data import mark_key
+from objstore.service.object_data.lost_data import mark_key
 
 __all__ = ["NameSearch"]
 

@@ -26,8 +26,8 @@ from objstore.model.names import PartitionId
 from objstore.model.plural import counted
 from objstore.observability.metrics import Gauge
 from objstore.rpc.router import Router
-from objstore.service.lost_data import LISTED, NEW
-from objstore.tasks import TimedEvent, until_tick, wait_for_event
+from objstore.runtime.tasks import TimedEvent, until_tick, wait_for_event
+from objstore.service.object_data.lost_data import LISTED, NEW
 
 if TYPE_CHECKING:
     from objstore.integrity.scrub.local import LocalScrub

@@ -1,6 +1,6 @@
 """The walks of a pass over the shards, in the order of the disks.
 
-A walk reads all references, sorts them (`jobs/sorted_extents.py`), and verifies their shards. Its checkpoint is a
+A walk reads all references, sorts them (`jobs/healing/sorted_extents.py`), and verifies their shards. Its checkpoint is a
 position in that order, so after a restart, a pause or an election it reads the references again and continues from there. If they
 do not fit into one plan, the checkpoint moves only after each plan.
 
@@ -22,8 +22,8 @@ from objstore.integrity.scrub.report import Report
 from objstore.integrity.scrub.shards import ShardScrub
 from objstore.integrity.scrub.state import Cursor, PassRecord, Walk
 from objstore.integrity.scrub.throttle import Throttle
-from objstore.jobs.partition_walk import PartitionWalk, WalkReader
-from objstore.jobs.sorted_extents import Entry, SortedExtents, disk_key
+from objstore.jobs.healing.partition_walk import PartitionWalk, WalkReader
+from objstore.jobs.healing.sorted_extents import Entry, SortedExtents, disk_key
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.reference_scan import ScannedCatalog
 from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
@@ -33,7 +33,7 @@ from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.model.objects import Extent
 from objstore.model.restore_window import RESERVED
-from objstore.service.lost_data import is_linked_since
+from objstore.service.object_data.lost_data import is_linked_since
 
 __all__ = ["ShardWalk", "is_object"]
 

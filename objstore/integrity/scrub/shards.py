@@ -20,7 +20,7 @@ from objstore.integrity.scrub.pruning import current_extent
 from objstore.integrity.scrub.report import Report
 from objstore.integrity.scrub.state import PassRecord
 from objstore.integrity.scrub.throttle import Throttle
-from objstore.jobs.reference_lookup import look_up
+from objstore.jobs.healing.reference_lookup import look_up
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.state_machine.records import RepairItem
 from objstore.model.errors import (
@@ -36,10 +36,10 @@ from objstore.model.names import BucketId, DriveId, ObjectKey, PartitionId, Uplo
 from objstore.model.objects import Extent
 from objstore.replication.coding import shard_bytes
 from objstore.replication.drive_batches import DriveBatches
+from objstore.runtime.tasks import gather
 from objstore.storage import ShardId
 from objstore.storage.drive import ShardRequest
 from objstore.storage.format import PREFIX_BYTES
-from objstore.tasks import gather
 
 __all__ = ["ShardScrub"]
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from objstore.cluster.control.keys import SCRUB_KEY
 from objstore.cluster.control.store import ControlStore
-from objstore.jobs.partition_walk import PartitionWalk
+from objstore.jobs.healing.partition_walk import PartitionWalk
 from objstore.model.errors import Corrupt, OperationAborted
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import DriveId

@@ -16,7 +16,6 @@ from typing import Final
 
 import structlog
 
-from objstore import timeouts
 from objstore.cluster.control.keys import PROBE_KEY
 from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.consensus import ReplicaId
@@ -28,10 +27,11 @@ from objstore.metadata.coordinator.election import (
     TermStore,
 )
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leader_assignments import LeaderAssignments
+from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
-from objstore.tasks import QUIET_S, TimedEvent, supervise, until_tick, wait_for_event
+from objstore.runtime import timeouts
+from objstore.runtime.tasks import QUIET_S, TimedEvent, supervise, until_tick, wait_for_event
 
 __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 

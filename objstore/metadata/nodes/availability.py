@@ -24,7 +24,7 @@ from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
-from objstore.tasks import until_tick
+from objstore.runtime.tasks import until_tick
 
 __all__ = ["AVAILABILITY", "Availability", "AvailabilityMonitor"]
 

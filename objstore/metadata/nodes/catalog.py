@@ -15,9 +15,7 @@ from typing import Any, Final, TypeVar
 
 from msgspec.msgpack import encode
 
-from objstore import timeouts
 from objstore.consensus import ReplicaId
-from objstore.machine import boot_time_s
 from objstore.metadata.lookups import submit_to_each
 from objstore.metadata.nodes.bucket_read import BucketRead
 from objstore.metadata.nodes.host import NodeHost
@@ -47,9 +45,11 @@ from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.model.errors import NoSuchBucket, NotLeader, SlowDown, StorageFull, Unavailable
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord
+from objstore.operating_system.machine import boot_time_s
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import is_unknown_method
+from objstore.runtime import timeouts
 
 __all__ = ["ClusterCatalog"]
 

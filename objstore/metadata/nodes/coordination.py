@@ -26,7 +26,7 @@ from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import TEXT, Codec, Method
 from objstore.rpc.router import Router
-from objstore.tasks import TimedEvent, supervise, until_tick, wait_for_event
+from objstore.runtime.tasks import TimedEvent, supervise, until_tick, wait_for_event
 
 __all__ = ["REJOINED", "Coordination"]
 

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.replicas.image_receiver import STAGE_S, ImageReceiver
+from objstore.metadata.replicas.transfer.image_receiver import STAGE_S, ImageReceiver
 from objstore.metadata.sqlite.partition_rows import CopyId, Removal, Slice
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import PartitionId

@@ -13,13 +13,13 @@ from time import monotonic
 from typing import Final
 
 from objstore.consensus import ReplicaId
-from objstore.machine import ThreadPool
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import read_slices, verify
 from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.names import PartitionId
+from objstore.operating_system.machine import ThreadPool
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method

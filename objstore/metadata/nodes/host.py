@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import Final
 
-from objstore import timeouts
 from objstore.consensus import Epoch, ReplicaId
 from objstore.consensus.quorum import has_majority
 from objstore.metadata.coordinator.core import NodeReport
@@ -23,14 +22,15 @@ from objstore.metadata.replicas.events import (
     TransferLeadership,
     TransferReady,
 )
-from objstore.metadata.replicas.host import ReplicaHost
-from objstore.metadata.replicas.leader_assignments import LeaderAssignment
-from objstore.metadata.replicas.plan import to_demote
+from objstore.metadata.replicas.hosting.host import ReplicaHost
+from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
+from objstore.metadata.replicas.leadership.plan import to_demote
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import NotLeader
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
-from objstore.tasks import until_tick
+from objstore.runtime import timeouts
+from objstore.runtime.tasks import until_tick
 
 __all__ = ["NodeHost"]
 

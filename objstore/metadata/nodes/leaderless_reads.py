@@ -24,7 +24,7 @@ from objstore.metadata.nodes.local_reads import UNREAD
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.remote_reads import READ_S_MAX, RemoteReads
 from objstore.metadata.nodes.requests import arguments_decoder, result_decoder
-from objstore.metadata.replicas.read_thread import FileFault, ReadThread, ReplicaFiles
+from objstore.metadata.replicas.reads.read_thread import FileFault, ReadThread, ReplicaFiles
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.routing import READS
 from objstore.metadata.stores import Store

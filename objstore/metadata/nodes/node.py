@@ -22,11 +22,11 @@ from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.replication_status import ReplicationStatusBoard
 from objstore.metadata.nodes.transport import NodeTransport
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
-from objstore.metadata.replicas.image_receiver import ImageReceiver, LocalReceiver
+from objstore.metadata.replicas.transfer.image_receiver import ImageReceiver, LocalReceiver
 from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.router import Router
-from objstore.tasks import supervise
+from objstore.runtime.tasks import supervise
 
 __all__ = ["CatalogNode"]
 

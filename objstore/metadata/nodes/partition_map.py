@@ -19,11 +19,14 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.election import COORDINATOR_KEY, coordinator_in
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leader_assignments import LeaderAssignment, decode_assignments
+from objstore.metadata.replicas.leadership.leader_assignments import (
+    LeaderAssignment,
+    decode_assignments,
+)
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
-from objstore.tasks import supervise, wait_for_event
+from objstore.runtime.tasks import supervise, wait_for_event
 
 __all__ = ["PartitionMap", "RemoteNodeOf"]
 

@@ -21,7 +21,6 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from objstore import timeouts
 from objstore.consensus import Epoch, ReplicaId
 from objstore.consensus.quorum import has_majority
 from objstore.metadata.nodes.background_calls import BackgroundCalls
@@ -31,6 +30,7 @@ from objstore.model.names import PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
+from objstore.runtime import timeouts
 
 __all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "confirms", "is_quorum_confirmed"]
 

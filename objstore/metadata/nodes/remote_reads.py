@@ -11,11 +11,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from objstore import timeouts
 from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.metadata.sqlite.shared_reader import LookupKind
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
+from objstore.runtime import timeouts
 
 __all__ = ["READING", "READ_S_MAX", "RemoteReads"]
 

@@ -18,8 +18,12 @@ from objstore.consensus.quorum import has_majority
 from objstore.metadata.nodes.copy_sources import CopySources
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.replicas.discard_check import SAMPLE_GAP_S, ReplicaProgress, read_progress
-from objstore.metadata.replicas.host import ReplicaHost
+from objstore.metadata.replicas.hosting.discard_check import (
+    SAMPLE_GAP_S,
+    ReplicaProgress,
+    read_progress,
+)
+from objstore.metadata.replicas.hosting.host import ReplicaHost
 from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method

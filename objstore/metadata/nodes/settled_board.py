@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 
 from objstore.consensus.quorum import majority_size
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.replicas.settled import Settled
 from objstore.metadata.replicas.store import ReplicaStore
+from objstore.metadata.replicas.writer.settled import Settled
 from objstore.metadata.workers.serving_board import FILES, SERVING_WORD, ServedFile, WritableWords
 from objstore.model.names import PartitionId
 from objstore.rpc.method import Method

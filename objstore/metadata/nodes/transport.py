@@ -24,8 +24,8 @@ from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.metadata.nodes.copies import RemoteTarget
 from objstore.metadata.nodes.partition_map import RemoteNodeOf
 from objstore.metadata.replicas.events import Deliver
-from objstore.metadata.replicas.image_receiver import ImageReceiver
-from objstore.metadata.replicas.transport import QUEUED_MAX, LocalTransport
+from objstore.metadata.replicas.transfer.image_receiver import ImageReceiver
+from objstore.metadata.replicas.transfer.transport import QUEUED_MAX, LocalTransport
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import PartitionId
 from objstore.rpc.client import RemoteNode

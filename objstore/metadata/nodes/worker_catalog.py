@@ -20,14 +20,14 @@ from objstore.metadata.nodes.local_reads import LocalReads
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.settled_board import FILES_WORD
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
-from objstore.metadata.replicas.read_thread import ReadThread
+from objstore.metadata.replicas.reads.read_thread import ReadThread
 from objstore.metadata.stores import Store
 from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.model.errors import InvariantError, Unavailable
 from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer, Client, RemoteNode
 from objstore.rpc.shared_page import Words
-from objstore.tasks import supervise, until_tick
+from objstore.runtime.tasks import supervise, until_tick
 
 __all__ = ["MainProcessNode", "WorkerCatalog"]
 

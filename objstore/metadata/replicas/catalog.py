@@ -14,14 +14,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
-from objstore import timeouts
-from objstore.machine import boot_time_s
 from objstore.metadata.catalog import DueItem
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
-from objstore.metadata.replicas.follower_board import FollowerTable
-from objstore.metadata.replicas.follower_reads import SHARED_READS, FollowerReads
-from objstore.metadata.replicas.read_thread import FileFault, ReadThread
+from objstore.metadata.replicas.reads.follower_board import FollowerTable
+from objstore.metadata.replicas.reads.follower_reads import SHARED_READS, FollowerReads
+from objstore.metadata.replicas.reads.read_thread import FileFault, ReadThread
 from objstore.metadata.routing import READS, Read, RoutedCatalog
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
@@ -41,6 +39,8 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord
+from objstore.operating_system.machine import boot_time_s
+from objstore.runtime import timeouts
 
 __all__ = ["Replicas", "ReplicatedCatalog", "rejection_error", "timeout_error"]
 

@@ -25,10 +25,8 @@ from typing import Final
 
 import structlog
 
-from objstore import timeouts
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import NO_REPLICA, ReplicaId
-from objstore.metadata.replicas.decisions import ReplicaView, missing_leaders, next_steps
 from objstore.metadata.replicas.events import (
     Lead,
     LeaderChanged,
@@ -36,14 +34,16 @@ from objstore.metadata.replicas.events import (
     Serving,
     TransferLeadership,
 )
-from objstore.metadata.replicas.follower_board import FollowerBoard
-from objstore.metadata.replicas.host import ReplicaHost
-from objstore.metadata.replicas.leader_assignments import LeaderAssignments
-from objstore.metadata.replicas.leader_balance import LeaderBalance
+from objstore.metadata.replicas.hosting.host import ReplicaHost
+from objstore.metadata.replicas.leadership.decisions import ReplicaView, missing_leaders, next_steps
+from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignments
+from objstore.metadata.replicas.leadership.leader_balance import LeaderBalance
+from objstore.metadata.replicas.reads.follower_board import FollowerBoard
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.drive_roles import role_of
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.names import PartitionId
+from objstore.runtime import timeouts
 
 __all__ = ["LocalCoordinator"]
 

@@ -40,12 +40,12 @@ from objstore.metadata.replicas.events import (
     Report,
     SentOnce,
 )
-from objstore.metadata.replicas.image_sender import ImageSender
 from objstore.metadata.replicas.log import LogEnd, log_ends
-from objstore.metadata.replicas.machine import ReplicaMachine
-from objstore.metadata.replicas.prefetch import Prefetcher
-from objstore.metadata.replicas.queues import EventQueue, PendingCommands
-from objstore.metadata.replicas.transport import LocalTransport
+from objstore.metadata.replicas.transfer.image_sender import ImageSender
+from objstore.metadata.replicas.transfer.transport import LocalTransport
+from objstore.metadata.replicas.writer.machine import ReplicaMachine
+from objstore.metadata.replicas.writer.prefetch import Prefetcher
+from objstore.metadata.replicas.writer.queues import EventQueue, PendingCommands
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
 from objstore.metadata.sqlite.packed_records import PackingPermit
@@ -58,12 +58,12 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
+from objstore.operating_system.hung_directories import await_server, hangs
+from objstore.runtime.tasks import wait_for_event
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
 from objstore.sqlite.progress import ThreadProgress
-from objstore.survey import await_server, hangs
-from objstore.tasks import wait_for_event
 
 __all__ = ["ReplicaStore"]
 

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import apsw
 
-from objstore import machine
 from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.operating_system import machine
 from objstore.sqlite.file import descriptors_of
 from objstore.sqlite.full_errors import FullErrorTranslator
 from objstore.sqlite.wal_frames import wal_frames

@@ -9,10 +9,10 @@ from typing import Final
 
 import apsw
 
-from objstore.free_space import space_of
-from objstore.machine.disks import is_on_hard_disks
 from objstore.model.errors import UnknownFormat
 from objstore.model.limits import GIB, KIB
+from objstore.operating_system.free_space import space_of
+from objstore.operating_system.machine.disks import is_on_hard_disks
 from objstore.sqlite.file import PAGE_BYTES, open_reader, open_writer
 from objstore.sqlite.format import FileFormat, migrate
 

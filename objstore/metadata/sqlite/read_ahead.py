@@ -25,10 +25,10 @@ from typing import Any, Final, NamedTuple, TypeVar
 import apsw
 import xxhash
 
-from objstore.cgroups import spare_memory_bytes
 from objstore.metadata.sqlite.partition_tables import TABLES
 from objstore.metadata.sqlite.spool import Spool, scratch_space
 from objstore.model.limits import KIB, MIB
+from objstore.operating_system.cgroups import spare_memory_bytes
 from objstore.sqlite.btree_pages import Row
 from objstore.sqlite.page_file import SEEK_BYTES, STEP_BYTES, PageFile
 from objstore.sqlite.tree_scan import LAST_KEY, Found, Gap, Key, Subtree, TreeScan, Wanted

@@ -47,6 +47,7 @@ from objstore.metadata.state_machine.records import (
     RepairItem,
     RepairPosition,
 )
+from objstore.model.buckets.snapshots import SnapshotRow, SnapshotState
 from objstore.model.changes import LogPage
 from objstore.model.errors import CorruptRecord, NoSuchBucket, NoSuchSnapshot
 from objstore.model.instant import Instant
@@ -70,7 +71,6 @@ from objstore.model.objects import (
     Versioning,
 )
 from objstore.model.restore_window import KEPT, RESERVED, RETIRED
-from objstore.model.snapshots import SnapshotRow, SnapshotState
 from objstore.sqlite.format import format_of
 
 __all__ = ["BucketPartitionView", "CatalogReader"]

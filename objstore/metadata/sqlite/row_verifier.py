@@ -26,8 +26,8 @@ from objstore.metadata.state_machine.records import (
     part_row,
     version_row,
 )
-from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
-from objstore.model.digests import digest_of
+from objstore.model.checksums.algorithms import ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.digests import digest_of
 from objstore.model.errors import Corrupt, CorruptRecord, UnreadableData
 from objstore.model.objects import ObjectVersion, Part
 from objstore.model.versioned import is_sealed, verified_payload

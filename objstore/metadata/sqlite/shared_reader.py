@@ -20,10 +20,10 @@ from typing import Final
 
 import apsw
 
-from objstore import timeouts
 from objstore.metadata.sqlite.file import FileIdentity, identity_of, open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.model.errors import DriveUnavailable
+from objstore.runtime import timeouts
 from objstore.sqlite.cached_reads import WouldBlock, cached_vfs
 
 __all__ = ["ACCESS", "Borrower", "DiskConnections", "LookupKind", "SharedReader"]

@@ -14,7 +14,7 @@ import apsw
 
 from objstore.metadata.sqlite.final_damage import decode_unless_lost
 from objstore.metadata.sqlite.packed_records import RecordPacker, unpacked
-from objstore.model.snapshots import SnapshotEntry, SnapshotRow
+from objstore.model.buckets.snapshots import SnapshotEntry, SnapshotRow
 from objstore.model.versioned import RecordCodec
 
 __all__ = ["ENTRIES", "SNAPSHOTS", "SNAPSHOT_TABLES", "SnapshotTable"]

@@ -14,10 +14,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
 
-from objstore import machine
-from objstore.free_space import space_of
-from objstore.machine.filesystems import is_in_memory
 from objstore.model.limits import MIB
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import space_of
+from objstore.operating_system.machine.filesystems import is_in_memory
 
 __all__ = ["Spool", "scratch_space"]
 

@@ -48,13 +48,13 @@ from objstore.metadata.state_machine.records import (
     VersionRow,
 )
 from objstore.metadata.state_machine.state import BucketPartition, UsageCounters
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
+from objstore.model.buckets.snapshots import SnapshotEntry, SnapshotRow
 from objstore.model.errors import CorruptRecord, InvariantError, check
 from objstore.model.instant import Instant
 from objstore.model.limits import KEY_BYTES_MAX, PARTS_MAX
 from objstore.model.names import BucketId, DataId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import Extent, Upload
-from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 from objstore.sqlite.format import extend, format_of
 
 __all__ = ["SqlState"]

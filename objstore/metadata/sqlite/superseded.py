@@ -23,10 +23,10 @@ from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
+from objstore.model.buckets.snapshots import SnapshotState
 from objstore.model.instant import Instant
 from objstore.model.names import DataId, origin_of
 from objstore.model.restore_window import object_key_of, parse_retired_id
-from objstore.model.snapshots import SnapshotState
 
 __all__ = ["DISMISSED", "DamageHistory", "former_name", "has_released_upload", "snapshots_of"]
 

@@ -2,8 +2,8 @@
 
 A bucket in one partition is deleted by `CloseShard` and `DropShard`. A bucket that is spread over several partitions must be
 deleted in all of them or in none. `FenceShard` therefore first blocks writes in each partition, under an ID that identifies the
-DeleteBucket attempt (`objstore.service.spread_deletion`). From feature level 4, `objstore.metadata.state_machine.purge` takes
-the place of the commands that drop a bucket partition.
+DeleteBucket attempt (`objstore.service.bucket_partitions.spread_deletion`). From feature level 4,
+`objstore.metadata.state_machine.purge` takes the place of the commands that drop a bucket partition.
 """
 
 from __future__ import annotations

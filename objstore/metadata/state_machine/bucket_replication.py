@@ -16,7 +16,7 @@ from objstore.metadata.state_machine.tombstones import (
     pending_for,
     save_tombstone,
 )
-from objstore.model.bucket_replication import ReplicationStatus, bare_version, status_of
+from objstore.model.buckets.replication import ReplicationStatus, bare_version, status_of
 from objstore.model.errors import Corrupt
 from objstore.model.merge import NO_ORIGIN
 

@@ -13,8 +13,8 @@ from objstore.metadata.state_machine.commands import AdvanceLog, Done
 from objstore.metadata.state_machine.records import CHANGE_CODEC, ChangeRow, VersionRow, version_of
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState, ChangeLog
 from objstore.metadata.state_machine.tombstones import keeps_tombstones, plan_pruning
-from objstore.model.bucket_replication import CONSUMER_KIND, Scan, consumer_name, progress_of
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.replication import CONSUMER_KIND, Scan, consumer_name, progress_of
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import Actor, Cause, Change, Cursor, LogState
 from objstore.model.errors import BucketNotEmpty
 from objstore.model.instant import MS_PER_SECOND, Instant

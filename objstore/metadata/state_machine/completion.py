@@ -15,8 +15,8 @@ from msgspec import Struct
 
 from objstore.metadata.state_machine.commands import CompletePart, CompleteUpload
 from objstore.metadata.state_machine.records import PartHead
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.digests import combine_full, composite_digest, encode_digest
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.digests import combine_full, composite_digest, encode_digest
 from objstore.model.errors import (
     BadDigest,
     BadRequestError,
@@ -50,7 +50,7 @@ def validate_completion(
         _check_part_checksums(upload, listed, command.parts)
         checksum = _checksum(upload, listed)
         _check_object_checksum(upload, checksum, command)
-    else:  # Checksums are encrypted. The gateway has verified and combined them (`objstore.service.completing`).
+    else:  # Checksums are encrypted. The gateway has verified and combined them (`objstore.service.multipart.completing`).
         checksum = command.checksum
     size = sum(head.size for head in listed)
     if command.object_size is not None and command.object_size != size:

@@ -15,10 +15,10 @@ from objstore.metadata.state_machine.due import REDUCED, REWRITE_LANE
 from objstore.metadata.state_machine.records import DueEntry, VersionRow
 from objstore.metadata.state_machine.snapshot_entries import may_be_in_snapshot, record_replaced
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.buckets.snapshots import SnapshotEntry
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.restore_window import NEVER
-from objstore.model.snapshots import SnapshotEntry
 
 __all__ = ["DEFERRED", "defer_rewrite", "record_class", "wake_rewrite"]
 

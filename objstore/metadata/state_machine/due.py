@@ -26,11 +26,11 @@ from objstore.metadata.state_machine.commands.jobs import UPLOAD_ENTRY
 from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of
 from objstore.metadata.state_machine.retired import window_ms
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.errors import Corrupt
 from objstore.model.instant import Instant
-from objstore.model.lifecycle import Lifecycle
-from objstore.model.lifecycle_actions import Action, Due, KeyRules, rules_for
+from objstore.model.lifecycle.actions import Action, Due, KeyRules, rules_for
+from objstore.model.lifecycle.rules import Lifecycle
 from objstore.model.names import NULL_VERSION, ObjectKey, UploadId, VersionId
 from objstore.model.objects import Versioning
 

@@ -5,7 +5,7 @@ A gateway applies the configuration from its own copy, which can be stale. The p
 
 from __future__ import annotations
 
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.encryption import DefaultEncryption, Encryption, EncryptionMode
 from objstore.model.errors import AccessDenied, EncryptionDefaultChanged
 

@@ -42,7 +42,7 @@ from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import abort_upload
 from objstore.model.changes import Actor, Cause
 from objstore.model.instant import Instant
-from objstore.model.lifecycle_actions import Action
+from objstore.model.lifecycle.actions import Action
 from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, ObjectVersion
 from objstore.model.restore_window import RETIRED

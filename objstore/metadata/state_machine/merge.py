@@ -40,7 +40,7 @@ from objstore.metadata.state_machine.records import (
 from objstore.metadata.state_machine.removal import removable_version
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.tombstones import find_tombstone, is_in_force
-from objstore.model.bucket_replication import is_small
+from objstore.model.buckets.replication import is_small
 from objstore.model.changes import Actor, Cause
 from objstore.model.errors import BadRequestError, NoSuchVersion, ObjectLocked
 from objstore.model.instant import MS_PER_DAY, Instant

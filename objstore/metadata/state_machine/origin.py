@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from objstore.metadata.state_machine.state import BucketPartition
-from objstore.model.bucket_replication import ReplicationRule
+from objstore.model.buckets.replication import ReplicationRule
 from objstore.model.instant import Instant
 from objstore.model.merge import NO_ORIGIN, Origin, retention_rank
 from objstore.model.object_lock import ObjectLock, RetentionMode

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, TypeAlias
 import msgspec
 
 from objstore.metadata.state_machine.commands import CommandResult, CompletedUpload
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import Change, LogState
 from objstore.model.errors import CorruptRecord
 from objstore.model.instant import Instant

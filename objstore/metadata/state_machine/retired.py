@@ -25,7 +25,8 @@ from objstore.metadata.state_machine.records import DueEntry, VersionRow, versio
 from objstore.metadata.state_machine.removal import release_data, version_unless_lost
 from objstore.metadata.state_machine.snapshot_entries import entries_for, redirect_entries
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
+from objstore.model.buckets.snapshots import SnapshotEntry
 from objstore.model.errors import BucketNotEmpty, CorruptRecord
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import NULL_VERSION, CanonicalId, DataId, ObjectKey, VersionId, stamp_of
@@ -41,7 +42,6 @@ from objstore.model.restore_window import (
     retired_id,
     totals_text,
 )
-from objstore.model.snapshots import SnapshotEntry
 
 __all__ = [
     "arrival_after",

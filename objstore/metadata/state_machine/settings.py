@@ -1,6 +1,6 @@
 """The command that stores a bucket's settings in one of its partitions. Pure.
 
-The control store orders the changes, and `objstore.service.bucket_settings` sends each revision to every partition.
+The control store orders the changes, and `objstore.service.configurations.propagation` sends each revision to every partition.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from operator import attrgetter
 
 from objstore.metadata.state_machine.records import VersionRow
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
-from objstore.model.snapshots import ABSENT, SnapshotEntry, SnapshotRow, SnapshotState
+from objstore.model.buckets.snapshots import ABSENT, SnapshotEntry, SnapshotRow, SnapshotState
 
 __all__ = [
     "count_retained",

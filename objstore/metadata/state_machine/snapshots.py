@@ -24,6 +24,7 @@ from objstore.metadata.state_machine.snapshot_entries import (
     snapshot_index,
 )
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.buckets.snapshots import ABSENT, SnapshotEntry, SnapshotRow, SnapshotState
 from objstore.model.errors import (
     NoSuchSnapshot,
     OperationAborted,
@@ -32,7 +33,6 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import SNAPSHOTS_MAX
 from objstore.model.names import ObjectKey
-from objstore.model.snapshots import ABSENT, SnapshotEntry, SnapshotRow, SnapshotState
 
 __all__ = ["begin_snapshot", "check_not_held", "commit_snapshot", "drop_snapshot"]
 

@@ -27,12 +27,12 @@ from objstore.metadata.state_machine.records import (
     UploadRow,
     VersionRow,
 )
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
+from objstore.model.buckets.snapshots import SnapshotEntry, SnapshotRow
 from objstore.model.changes import LogState
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, Upload, Usage, Versioning
-from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 
 __all__ = ["BucketPartition", "CatalogState", "ChangeLog", "UsageCounters"]
 

@@ -18,7 +18,7 @@ from objstore.metadata.state_machine.object_lock import has_object_lock
 from objstore.metadata.state_machine.origin import recording_rules, with_stamps
 from objstore.metadata.state_machine.records import VERSION_CODEC, TombstoneRow
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
-from objstore.model.bucket_replication import bare_version, consumer_name
+from objstore.model.buckets.replication import bare_version, consumer_name
 from objstore.model.changes import Actor, Cause
 from objstore.model.errors import CorruptRecord
 from objstore.model.instant import MS_PER_DAY, Instant

@@ -45,10 +45,10 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, Sto
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
+from objstore.runtime.tasks import supervised_thread
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
-from objstore.tasks import supervised_thread
 
 __all__ = ["CatalogWriter"]
 

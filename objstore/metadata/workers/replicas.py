@@ -17,7 +17,7 @@ from typing import Final
 import apsw
 
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.replicas.trust import is_unreadable
+from objstore.metadata.replicas.hosting.trust import is_unreadable
 from objstore.metadata.sqlite.file import identity_of
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.shared_reader import SharedReader
@@ -33,9 +33,9 @@ from objstore.metadata.workers.serving_board import (
 from objstore.metadata.workers.writer import RemoteWriter
 from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull, Unavailable
 from objstore.model.names import PartitionId
+from objstore.operating_system.hung_directories import attempt_untested
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.shared_page import Words
-from objstore.survey import attempt_untested
 
 __all__ = ["WorkerReplicas", "WorkerStore"]
 

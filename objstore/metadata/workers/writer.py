@@ -25,7 +25,7 @@ from objstore.rpc.method import Codec, Method
 from objstore.rpc.router import Router
 
 if TYPE_CHECKING:
-    from objstore.metadata.replicas.host import ReplicaHost
+    from objstore.metadata.replicas.hosting.host import ReplicaHost
 
 __all__ = ["RemoteStore", "RemoteWriter", "register_replica_writer", "register_writer"]
 

@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 import msgspec
 
-from objstore.lazy_imports import aio_pika
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
-from objstore.tasks import gather
+from objstore.runtime.lazy_imports import aio_pika
+from objstore.runtime.tasks import gather
 
 __all__ = ["SENDER"]
 

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from contextvars import ContextVar
 from typing import Final
 
-from objstore.lazy_imports import aiokafka
 from objstore.outbound.senders.sender import Message, Sender
-from objstore.tasks import gather
+from objstore.runtime.lazy_imports import aiokafka
+from objstore.runtime.tasks import gather
 
 __all__ = ["SENDER"]
 

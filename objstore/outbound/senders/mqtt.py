@@ -14,7 +14,7 @@ from typing import Final, cast
 from objstore.outbound import mqtt_packets as packets
 from objstore.outbound.mqtt_packets import Kind, Version
 from objstore.outbound.senders.sender import Message, Sender
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 
 __all__ = ["SENDER"]
 

@@ -9,9 +9,9 @@ from typing import Final
 
 import msgspec
 
-from objstore.lazy_imports import nats
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
+from objstore.runtime.lazy_imports import nats
 
 __all__ = ["SENDER"]
 

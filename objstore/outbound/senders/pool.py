@@ -11,10 +11,10 @@ from urllib.parse import urlsplit
 
 import structlog
 
-from objstore.lazy_imports import load
 from objstore.model.targets import KINDS, Target
 from objstore.outbound.errors import OutboundError, transport_error
 from objstore.outbound.senders.sender import Message, Sender
+from objstore.runtime.lazy_imports import load
 
 __all__ = ["SenderPool", "send_once"]
 

@@ -6,8 +6,8 @@ import ssl
 from collections.abc import Sequence
 from typing import Final
 
-from objstore.lazy_imports import redis
 from objstore.outbound.senders.sender import Message, Sender
+from objstore.runtime.lazy_imports import redis
 
 __all__ = ["SENDER"]
 

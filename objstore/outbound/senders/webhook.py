@@ -21,7 +21,7 @@ from objstore.outbound.http import Endpoint
 from objstore.outbound.proxy import proxy_for
 from objstore.outbound.senders.sender import Message, Sender
 from objstore.rpc.tcp import handed_over
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 
 __all__ = ["SENDER"]
 

@@ -17,8 +17,8 @@ import hashlib
 import re
 from typing import Final
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.digests import EMPTY_SHA256, Buffer, decode_digest
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.digests import EMPTY_SHA256, Buffer, decode_digest
 from objstore.model.errors import (
     BadRequestError,
     EntityTooLarge,

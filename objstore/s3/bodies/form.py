@@ -24,9 +24,9 @@ from objstore.model.errors import (
     MaxPostPreDataLengthExceeded,
 )
 from objstore.model.limits import FORM_FIELDS_BYTES_MAX, KIB, MIB
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.minio_extensions import refuse_field
-from objstore.s3.target import header_text
+from objstore.s3.routing.target import header_text
+from objstore.s3.syntax.arguments import invalid_argument
 
 __all__ = ["FormDecoder", "boundary_of"]
 

@@ -11,11 +11,11 @@ from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.policy.author import Author
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
-from objstore.s3.dates import iso_date
 from objstore.s3.decode.address import required
-from objstore.s3.xml import Element, tag
+from objstore.s3.syntax.arguments import invalid_argument
+from objstore.s3.syntax.dates import iso_date
+from objstore.s3.syntax.xml import Element, tag
 
 __all__ = ["ACCESS_LOGGING", "AccessLogging", "check_prefix"]
 

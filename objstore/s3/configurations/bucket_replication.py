@@ -13,25 +13,25 @@ from typing import Final
 
 from msgspec.structs import astuple
 
-from objstore.model.bucket_replication import Replication, ReplicationRule, consumer_name
+from objstore.model.buckets.replication import Replication, ReplicationRule, consumer_name
 from objstore.model.errors import (
     BadRequestError,
     MalformedXml,
     NoSuchReplicationConfiguration,
     NotImplementedByStore,
 )
-from objstore.model.lifecycle import Filter, FilterForm
+from objstore.model.lifecycle.rules import Filter, FilterForm
 from objstore.model.targets import target_name
 from objstore.model.versioned import RecordCodec
 from objstore.policy.grant import Grant, RuleGrant
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.configurations.lifecycle_parser import parse_prefix
 from objstore.s3.decode.address import required
-from objstore.s3.encryption import check_key_id
-from objstore.s3.storage_class import storage_class_of
-from objstore.s3.tagging import tag_elements, tag_set_of
-from objstore.s3.xml import Element, nested, optional_tags, tag
+from objstore.s3.objects.encryption import check_key_id
+from objstore.s3.objects.storage_class import storage_class_of
+from objstore.s3.objects.tagging import tag_elements, tag_set_of
+from objstore.s3.syntax.arguments import invalid_argument
+from objstore.s3.syntax.xml import Element, nested, optional_tags, tag
 
 __all__ = ["REPLICATION", "SavedReplication"]
 

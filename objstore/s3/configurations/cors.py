@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from objstore.model.cors import CORS_CODEC, CorsConfiguration, CorsRule
+from objstore.model.buckets.cors import CORS_CODEC, CorsConfiguration, CorsRule
 from objstore.model.errors import BadRequestError, MalformedXml, NoSuchCorsConfiguration
 from objstore.model.limits import CORS_RULES_MAX
 from objstore.s3.configurations.kind import ConfigurationKind
-from objstore.s3.xml import Element, optional_tags, tag
+from objstore.s3.syntax.xml import Element, optional_tags, tag
 
 __all__ = ["CORS"]
 

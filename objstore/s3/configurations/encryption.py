@@ -7,11 +7,11 @@ from typing import Final
 from objstore.model.encryption import DefaultEncryption, EncryptionMode
 from objstore.model.errors import MalformedXml, NoSuchEncryptionConfiguration
 from objstore.model.versioned import RecordCodec
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
-from objstore.s3.encryption import ALGORITHMS, UNSUPPORTED_ALGORITHMS, check_key_id, mode_of
-from objstore.s3.xml import Element, nested, tag
+from objstore.s3.objects.encryption import ALGORITHMS, UNSUPPORTED_ALGORITHMS, check_key_id, mode_of
+from objstore.s3.syntax.arguments import invalid_argument
+from objstore.s3.syntax.xml import Element, nested, tag
 
 __all__ = ["ENCRYPTION"]
 

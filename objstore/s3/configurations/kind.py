@@ -15,7 +15,7 @@ from objstore.s3.decode.address import document_of
 from objstore.s3.encode.documents import xml_reply
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
-from objstore.s3.xml import Element
+from objstore.s3.syntax.xml import Element
 
 __all__ = ["Configuration", "ConfigurationKind"]
 
@@ -52,7 +52,7 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
     to_setting: Callable[[T], object] = lambda value: value
     """Returns the part of a value that the catalog needs."""
     consumers: Callable[[T], Iterable[str]] | None = None
-    """Returns the names of the change log cursors that a value needs (`objstore.jobs.change_consumer`)."""
+    """Returns the names of the change log cursors that a value needs (`objstore.jobs.events.change_consumer`)."""
 
     @property
     def reaches_catalog(self) -> bool:

@@ -6,9 +6,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from objstore.model.buckets.warehouse import is_warehouse
 from objstore.model.errors import BadRequestError, InvalidBucketState, NoSuchLifecycleConfiguration
 from objstore.model.instant import Instant
-from objstore.model.lifecycle import (
+from objstore.model.lifecycle.rules import (
     LIFECYCLE_CODEC,
     Filter,
     FilterForm,
@@ -18,14 +19,13 @@ from objstore.model.lifecycle import (
     Rule,
 )
 from objstore.model.objects import BucketRecord
-from objstore.model.warehouse import is_warehouse
 from objstore.s3.configurations.kind import Configuration, ConfigurationKind
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
-from objstore.s3.dates import iso_date
+from objstore.s3.objects.tagging import tag_elements
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
-from objstore.s3.tagging import tag_elements
-from objstore.s3.xml import Element, optional_tags, tag
+from objstore.s3.syntax.dates import iso_date
+from objstore.s3.syntax.xml import Element, optional_tags, tag
 
 __all__ = ["LIFECYCLE", "MINIMUM_SIZE_HEADER", "parse_minimum_size"]
 

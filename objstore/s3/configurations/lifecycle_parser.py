@@ -23,7 +23,8 @@ from objstore.model.errors import (
     ObjstoreError,
 )
 from objstore.model.instant import MS_PER_DAY, Instant
-from objstore.model.lifecycle import (
+from objstore.model.lifecycle.actions import CLASS_ORDER
+from objstore.model.lifecycle.rules import (
     Expiration,
     Filter,
     FilterForm,
@@ -32,12 +33,11 @@ from objstore.model.lifecycle import (
     Rule,
     Transition,
 )
-from objstore.model.lifecycle_actions import CLASS_ORDER
 from objstore.model.limits import KEY_BYTES_MAX, LIFECYCLE_RULES_MAX
 from objstore.model.objects import Tags
 from objstore.s3.minio_extensions import without_extensions
-from objstore.s3.tagging import tag_set_of
-from objstore.s3.xml import Element
+from objstore.s3.objects.tagging import tag_set_of
+from objstore.s3.syntax.xml import Element
 
 __all__ = ["parse_lifecycle", "parse_prefix", "parse_time"]
 

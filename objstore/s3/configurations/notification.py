@@ -6,21 +6,21 @@ from hashlib import sha256
 from itertools import combinations, product
 from typing import Final
 
-from objstore.model.errors import InvalidArgument, MalformedXml, NotImplementedByStore
-from objstore.model.notifications import (
+from objstore.model.buckets.notifications import (
     NotificationRule,
     Notifications,
     causes_of,
     filter_readings,
     is_event_type,
 )
+from objstore.model.errors import InvalidArgument, MalformedXml, NotImplementedByStore
 from objstore.model.targets import target_name
 from objstore.model.versioned import RecordCodec
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import Configuration, ConfigurationKind
 from objstore.s3.decode.address import required
 from objstore.s3.request import S3Request
-from objstore.s3.xml import Element, tag
+from objstore.s3.syntax.arguments import invalid_argument
+from objstore.s3.syntax.xml import Element, tag
 
 __all__ = ["NOTIFICATION", "NotificationRequest", "consumer_of"]
 

@@ -15,11 +15,11 @@ from objstore.model.limits import RETENTION_DAYS_MAX, RETENTION_YEARS_MAX
 from objstore.model.object_lock import LockConfiguration
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
-from objstore.s3.object_lock import parse_mode
-from objstore.s3.xml import Element, tag
+from objstore.s3.objects.object_lock import parse_mode
+from objstore.s3.syntax.arguments import invalid_argument
+from objstore.s3.syntax.xml import Element, tag
 
 __all__ = ["OBJECT_LOCK", "has_object_lock"]
 

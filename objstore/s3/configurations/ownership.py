@@ -10,10 +10,10 @@ from objstore.model.errors import (
     NoSuchOwnershipControls,
 )
 from objstore.model.objects import BucketRecord
-from objstore.s3.acl import OWNERSHIPS, grants_of
+from objstore.s3.authorization.acl import OWNERSHIPS, grants_of
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
-from objstore.s3.xml import Element, tag
+from objstore.s3.syntax.xml import Element, tag
 
 __all__ = ["OWNERSHIP_CONTROLS"]
 

@@ -9,7 +9,7 @@ from msgspec.structs import astuple
 from objstore.model.errors import MalformedXml, NoSuchPublicAccessBlock
 from objstore.model.objects import PublicAccessBlock
 from objstore.s3.configurations.kind import ConfigurationKind
-from objstore.s3.xml import Element, tag
+from objstore.s3.syntax.xml import Element, tag
 
 __all__ = ["PUBLIC_ACCESS_BLOCK"]
 

@@ -1,4 +1,4 @@
-"""The request payment and transfer acceleration settings of a bucket. `objstore.s3.access` enforces the first."""
+"""The request payment and transfer acceleration settings of a bucket. `objstore.s3.authorization.access` enforces the first."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from objstore.model.errors import BadRequestError, MalformedXml
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.s3.configurations.kind import ConfigurationKind
-from objstore.s3.xml import Element, tag
+from objstore.s3.syntax.xml import Element, tag
 
 __all__ = ["ACCELERATE", "REQUEST_PAYMENT"]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from objstore.model.buckets.warehouse import SUBRESOURCE, Warehouse
 from objstore.model.versioned import RecordCodec
-from objstore.model.warehouse import SUBRESOURCE, Warehouse
 from objstore.s3.configurations.kind import ConfigurationKind
 
 __all__ = ["WAREHOUSE"]

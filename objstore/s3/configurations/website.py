@@ -5,6 +5,12 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from objstore.model.buckets.website import (
+    WEBSITE_CODEC,
+    Redirect,
+    RoutingRule,
+    WebsiteConfiguration,
+)
 from objstore.model.errors import (
     BadRequestError,
     InvalidArgument,
@@ -12,11 +18,10 @@ from objstore.model.errors import (
     NoSuchWebsiteConfiguration,
 )
 from objstore.model.limits import KEY_BYTES_MAX
-from objstore.model.website import WEBSITE_CODEC, Redirect, RoutingRule, WebsiteConfiguration
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
-from objstore.s3.xml import Element, nested, optional_tags
+from objstore.s3.syntax.arguments import invalid_argument
+from objstore.s3.syntax.xml import Element, nested, optional_tags
 
 __all__ = ["WEBSITE"]
 

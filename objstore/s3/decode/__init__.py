@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from objstore.s3.decode import buckets, listing, multipart, objects, settings
-from objstore.s3.merge_batch import decode_batch
+from objstore.s3.objects.merge_batch import decode_batch
 from objstore.s3.operation import Decoder
 
 __all__ = ["DECODERS"]

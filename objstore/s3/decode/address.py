@@ -6,9 +6,9 @@ from typing import TypeVar
 
 from objstore.model.errors import InvariantError, MalformedXml
 from objstore.model.names import BucketName, ObjectKey, UploadId, VersionId
-from objstore.s3.arguments import parse_version_id
 from objstore.s3.request import S3Request
-from objstore.s3.xml import Element
+from objstore.s3.syntax.arguments import parse_version_id
+from objstore.s3.syntax.xml import Element
 
 __all__ = ["bucket_of", "document_of", "key_of", "required", "upload_of", "version_of"]
 

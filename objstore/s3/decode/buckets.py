@@ -15,8 +15,7 @@ from objstore.model.errors import (
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.names import is_bucket_name, is_legacy_bucket_name
 from objstore.model.objects import Tags, Versioning
-from objstore.s3.acl import OWNERSHIPS, acl_of
-from objstore.s3.arguments import invalid_argument
+from objstore.s3.authorization.acl import OWNERSHIPS, acl_of
 from objstore.s3.cors import Question, asked_names
 from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of
@@ -27,12 +26,13 @@ from objstore.s3.inputs import (
     PreflightInput,
     PutBucketVersioningInput,
 )
-from objstore.s3.merge import LEGACY_NAME_HEADER
 from objstore.s3.minio_extensions import without_extensions
+from objstore.s3.objects.merge import LEGACY_NAME_HEADER
+from objstore.s3.objects.tagging import tag_set_of
 from objstore.s3.request import Headers, S3Request
-from objstore.s3.tagging import tag_set_of
-from objstore.s3.tokens import bucket_listing, decode_token
-from objstore.s3.xml import Element
+from objstore.s3.syntax.arguments import invalid_argument
+from objstore.s3.syntax.tokens import bucket_listing, decode_token
+from objstore.s3.syntax.xml import Element
 
 __all__ = ["bucket_input", "create_bucket", "list_buckets", "preflight", "put_bucket_versioning"]
 

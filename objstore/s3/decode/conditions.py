@@ -11,9 +11,9 @@ from typing import Final
 from objstore.model.errors import NotImplementedByStore
 from objstore.model.names import VersionId
 from objstore.model.objects import Conditions
-from objstore.s3.conditional import parse_conditions, strip_etag
 from objstore.s3.decode.unsupported import not_implemented
 from objstore.s3.inputs import ReadConditions
+from objstore.s3.objects.conditional import parse_conditions, strip_etag
 from objstore.s3.request import Headers
 
 __all__ = [

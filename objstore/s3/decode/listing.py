@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from objstore.model.names import UploadId, VersionId, is_upload_id
-from objstore.s3.arguments import invalid_argument, parse_page_size, parse_version_id
 from objstore.s3.decode.address import bucket_of
 from objstore.s3.inputs import (
     ListMultipartUploadsInput,
@@ -12,8 +11,9 @@ from objstore.s3.inputs import (
     ListQuery,
 )
 from objstore.s3.request import Query, S3Request
-from objstore.s3.tokens import decode_token, object_listing
-from objstore.s3.xml import Element
+from objstore.s3.syntax.arguments import invalid_argument, parse_page_size, parse_version_id
+from objstore.s3.syntax.tokens import decode_token, object_listing
+from objstore.s3.syntax.xml import Element
 
 __all__ = [
     "list_multipart_uploads",

@@ -5,25 +5,15 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from objstore.model.checksum import ChecksumAlgorithm
-from objstore.model.digests import decode_digest
+from objstore.model.checksums.algorithms import ChecksumAlgorithm
+from objstore.model.checksums.digests import decode_digest
 from objstore.model.errors import BadRequestError, InvalidPartOrder, MalformedXml
 from objstore.model.limits import PARTS_MAX
 from objstore.model.names import UploadId
-from objstore.s3.arguments import (
-    invalid_argument,
-    parse_count,
-    parse_page_size,
-    parse_part_number,
-)
-from objstore.s3.checksums import checksum_type_of, new_upload_checksum, object_checksum
-from objstore.s3.conditional import strip_etag
-from objstore.s3.copy_source import copy_source, parse_source_range
 from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, key_of, required, upload_of
 from objstore.s3.decode.conditions import refuse_write_conditions, write_conditions
 from objstore.s3.decode.new_object import new_object
-from objstore.s3.encryption import encryption_request
 from objstore.s3.inputs import (
     AbortMultipartUploadInput,
     CompletedPart,
@@ -33,9 +23,19 @@ from objstore.s3.inputs import (
     UploadPartCopyInput,
     UploadPartInput,
 )
-from objstore.s3.merge import provenance_of
+from objstore.s3.objects.checksums import checksum_type_of, new_upload_checksum, object_checksum
+from objstore.s3.objects.conditional import strip_etag
+from objstore.s3.objects.copy_source import copy_source, parse_source_range
+from objstore.s3.objects.encryption import encryption_request
+from objstore.s3.objects.merge import provenance_of
 from objstore.s3.request import Headers, S3Request
-from objstore.s3.xml import Element
+from objstore.s3.syntax.arguments import (
+    invalid_argument,
+    parse_count,
+    parse_page_size,
+    parse_part_number,
+)
+from objstore.s3.syntax.xml import Element
 
 __all__ = [
     "abort_multipart_upload",

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from objstore.model.objects import SystemMetadata, Tags, UserMetadata
-from objstore.s3.acl import FOR_OWNER_OF_BUCKET, acl_of
-from objstore.s3.encryption import encryption_request
+from objstore.s3.authorization.acl import FOR_OWNER_OF_BUCKET, acl_of
 from objstore.s3.inputs import NewObject
-from objstore.s3.merge import VERSION_ID_HEADER
-from objstore.s3.metadata import redirect_location, system_metadata, user_metadata
-from objstore.s3.object_lock import lock_of
+from objstore.s3.objects.encryption import encryption_request
+from objstore.s3.objects.merge import VERSION_ID_HEADER
+from objstore.s3.objects.metadata import redirect_location, system_metadata, user_metadata
+from objstore.s3.objects.object_lock import lock_of
+from objstore.s3.objects.storage_class import storage_class_of
+from objstore.s3.objects.tagging import parse_tagging_header
 from objstore.s3.request import Headers
-from objstore.s3.storage_class import storage_class_of
-from objstore.s3.tagging import parse_tagging_header
 
 __all__ = ["new_object"]
 

@@ -15,10 +15,6 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import DELETE_KEYS_MAX, FORM_FIELDS_BYTES_MAX, KEY_BYTES_MAX
 from objstore.model.names import ObjectKey
-from objstore.s3.arguments import invalid_argument, parse_count, parse_page_size, parse_part_number
-from objstore.s3.checksums import algorithm_header, require_digest
-from objstore.s3.conditional import strip_etag
-from objstore.s3.copy_source import copy_source
 from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, key_of, required, version_of
 from objstore.s3.decode.conditions import (
@@ -28,8 +24,6 @@ from objstore.s3.decode.conditions import (
     write_conditions,
 )
 from objstore.s3.decode.new_object import new_object
-from objstore.s3.encryption import customer_key
-from objstore.s3.header_plan import PLANS
 from objstore.s3.inputs import (
     CopyDestination,
     CopyObjectInput,
@@ -43,15 +37,26 @@ from objstore.s3.inputs import (
     PostObjectInput,
     PutObjectInput,
 )
-from objstore.s3.merge import MERGE_HEADERS, provenance_of
-from objstore.s3.metadata import system_metadata, user_metadata
-from objstore.s3.object_lock import bypass_of
-from objstore.s3.ranges import parse
-from objstore.s3.rename import RenameObjectInput, parse_rename
+from objstore.s3.objects.checksums import algorithm_header, require_digest
+from objstore.s3.objects.conditional import strip_etag
+from objstore.s3.objects.copy_source import copy_source
+from objstore.s3.objects.encryption import customer_key
+from objstore.s3.objects.merge import MERGE_HEADERS, provenance_of
+from objstore.s3.objects.metadata import system_metadata, user_metadata
+from objstore.s3.objects.object_lock import bypass_of
+from objstore.s3.objects.ranges import parse
+from objstore.s3.objects.rename import RenameObjectInput, parse_rename
+from objstore.s3.objects.tagging import object_tags
 from objstore.s3.request import Headers, Query, S3Request
-from objstore.s3.tagging import object_tags
-from objstore.s3.uris import is_address
-from objstore.s3.xml import Element, decode
+from objstore.s3.syntax.arguments import (
+    invalid_argument,
+    parse_count,
+    parse_page_size,
+    parse_part_number,
+)
+from objstore.s3.syntax.header_plan import PLANS
+from objstore.s3.syntax.uris import is_address
+from objstore.s3.syntax.xml import Element, decode
 
 __all__ = [
     "OVERRIDES",

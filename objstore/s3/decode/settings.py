@@ -19,7 +19,7 @@ from objstore.model.names import ObjectKey
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import Quota
 from objstore.policy.document import compile_bucket_policy, require_supported
-from objstore.s3.acl import FOR_OWNER_OF_BUCKET, GRANT_HEADERS, acl_of
+from objstore.s3.authorization.acl import FOR_OWNER_OF_BUCKET, GRANT_HEADERS, acl_of
 from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, key_of, required, version_of
 from objstore.s3.inputs import (
@@ -33,11 +33,11 @@ from objstore.s3.inputs import (
     UntagResourceInput,
     UpdateObjectEncryptionInput,
 )
-from objstore.s3.object_lock import bypass_of, parse_legal_hold, parse_retention
+from objstore.s3.objects.object_lock import bypass_of, parse_legal_hold, parse_retention
+from objstore.s3.objects.tagging import bucket_tags, object_tags, tag_set_of
 from objstore.s3.request import S3Request
-from objstore.s3.tagging import bucket_tags, object_tags, tag_set_of
+from objstore.s3.syntax.xml import Element
 from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
-from objstore.s3.xml import Element
 
 __all__ = [
     "UNSET_DECODERS",

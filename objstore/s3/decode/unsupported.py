@@ -15,9 +15,9 @@ from objstore.model.errors import (
     BadRequestError,
     NotImplementedByStore,
 )
-from objstore.s3.acl import CANNED
-from objstore.s3.arguments import invalid_argument
+from objstore.s3.authorization.acl import CANNED
 from objstore.s3.request import Headers
+from objstore.s3.syntax.arguments import invalid_argument
 
 __all__ = [
     "ACCESS_HEADERS",

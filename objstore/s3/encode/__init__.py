@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from objstore.s3.encode import buckets, listing, multipart, objects, settings
-from objstore.s3.merge_batch import encode_outcomes
+from objstore.s3.objects.merge_batch import encode_outcomes
 from objstore.s3.operation import Encoder
 from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
 

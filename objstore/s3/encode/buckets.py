@@ -7,7 +7,6 @@ from typing import Final
 from objstore.model.names import BucketName
 from objstore.model.objects import BucketRecord, Versioning
 from objstore.s3.cors import Grant, grant_headers
-from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import owner_element, xml_reply
 from objstore.s3.outputs import (
     CreateBucketOutput,
@@ -18,8 +17,9 @@ from objstore.s3.outputs import (
 )
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
-from objstore.s3.tokens import bucket_listing, encode_token
-from objstore.s3.xml import tag
+from objstore.s3.syntax.dates import iso_date
+from objstore.s3.syntax.tokens import bucket_listing, encode_token
+from objstore.s3.syntax.xml import tag
 
 __all__ = [
     "create_bucket",

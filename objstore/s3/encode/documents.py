@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.names import VersionId
 from objstore.model.objects import Upload
-from objstore.s3.checksums import checksum_text
+from objstore.s3.objects.checksums import checksum_text
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import DisplayNames
-from objstore.s3.xml import document, escape_bytes, tag
+from objstore.s3.syntax.xml import document, escape_bytes, tag
 
 __all__ = [
     "LISTED_AS_THEY_ARE",

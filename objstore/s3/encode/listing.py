@@ -9,7 +9,6 @@ from typing import Final, TypeVar
 from urllib.parse import urlencode
 
 from objstore.model.objects import Upload
-from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import (
     algorithm_elements,
     name_text,
@@ -18,7 +17,8 @@ from objstore.s3.encode.documents import (
 )
 from objstore.s3.encode.rows import common_prefixes, contents, versions
 from objstore.s3.inputs import ListObjectsInput, ListQuery
-from objstore.s3.metadata import DEFAULT_CONTENT_TYPE, encode_words
+from objstore.s3.objects.metadata import DEFAULT_CONTENT_TYPE, encode_words
+from objstore.s3.objects.storage_class import shown_class
 from objstore.s3.outputs import (
     ListedMetadata,
     ListMultipartUploadsOutput,
@@ -27,9 +27,9 @@ from objstore.s3.outputs import (
 )
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
-from objstore.s3.storage_class import shown_class
-from objstore.s3.tokens import encode_token, object_listing
-from objstore.s3.xml import tag
+from objstore.s3.syntax.dates import iso_date
+from objstore.s3.syntax.tokens import encode_token, object_listing
+from objstore.s3.syntax.xml import tag
 
 __all__ = ["list_multipart_uploads", "list_object_versions", "list_objects"]
 

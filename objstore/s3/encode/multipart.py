@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from objstore.model.checksum import Checksum
-from objstore.model.digests import encode_digest
+from objstore.model.checksums.algorithms import Checksum
+from objstore.model.checksums.digests import encode_digest
 from objstore.model.objects import Part, Upload
-from objstore.s3.checksums import checksum_headers
-from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import (
     algorithm_elements,
     checksum_elements,
@@ -14,7 +12,9 @@ from objstore.s3.encode.documents import (
     version_header,
     xml_reply,
 )
-from objstore.s3.encryption import encryption_headers
+from objstore.s3.objects.checksums import checksum_headers
+from objstore.s3.objects.encryption import encryption_headers
+from objstore.s3.objects.storage_class import shown_class
 from objstore.s3.outputs import (
     CompleteMultipartUploadOutput,
     CopyPartOutput,
@@ -24,8 +24,8 @@ from objstore.s3.outputs import (
 )
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
-from objstore.s3.storage_class import shown_class
-from objstore.s3.xml import escape_bytes, tag
+from objstore.s3.syntax.dates import iso_date
+from objstore.s3.syntax.xml import escape_bytes, tag
 
 __all__ = [
     "complete_multipart_upload",

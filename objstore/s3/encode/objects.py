@@ -5,15 +5,17 @@ from __future__ import annotations
 from typing import Final
 from urllib.parse import urlencode
 
-from objstore.model.digests import encode_digest
+from objstore.model.checksums.digests import encode_digest
 from objstore.model.names import VersionId
 from objstore.model.objects import ObjectVersion, Part, SystemMetadata
-from objstore.s3.checksums import checksum_headers
-from objstore.s3.dates import http_date, iso_date
 from objstore.s3.encode.documents import checksum_elements, version_header, xml_reply
-from objstore.s3.encryption import encryption_headers
-from objstore.s3.metadata import DEFAULT_CONTENT_TYPE, encode_words
-from objstore.s3.object_lock import lock_headers
+from objstore.s3.objects.checksums import checksum_headers
+from objstore.s3.objects.encryption import encryption_headers
+from objstore.s3.objects.metadata import DEFAULT_CONTENT_TYPE, encode_words
+from objstore.s3.objects.object_lock import lock_headers
+from objstore.s3.objects.ranges import content_range
+from objstore.s3.objects.storage_class import ARCHIVES, RESTORED, STANDARD, shown_class
+from objstore.s3.objects.tagging import tag_elements
 from objstore.s3.outputs import (
     CopyObjectOutput,
     DeleteObjectOutput,
@@ -26,13 +28,11 @@ from objstore.s3.outputs import (
     PutObjectOutput,
     TaggingOutput,
 )
-from objstore.s3.ranges import content_range
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import S3Request
-from objstore.s3.storage_class import ARCHIVES, RESTORED, STANDARD, shown_class
-from objstore.s3.tagging import tag_elements
-from objstore.s3.uris import with_query
-from objstore.s3.xml import escape_bytes, tag
+from objstore.s3.syntax.dates import http_date, iso_date
+from objstore.s3.syntax.uris import with_query
+from objstore.s3.syntax.xml import escape_bytes, tag
 
 __all__ = [
     "copy_object",

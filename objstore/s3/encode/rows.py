@@ -10,12 +10,12 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from objstore.model.instant import MS_PER_DAY, MS_PER_SECOND, Instant
-from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import LISTED_AS_THEY_ARE, encode_url, owner_element
+from objstore.s3.objects.storage_class import shown_class
 from objstore.s3.outputs import ListRow, VersionRow
 from objstore.s3.request import DisplayNames
-from objstore.s3.storage_class import shown_class
-from objstore.s3.xml import escape_text, tag
+from objstore.s3.syntax.dates import iso_date
+from objstore.s3.syntax.xml import escape_text, tag
 
 __all__ = ["common_prefixes", "contents", "names", "versions"]
 

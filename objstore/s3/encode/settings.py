@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.model.object_lock import ObjectLock, Retention
-from objstore.s3.acl import WITHOUT_OWNER, grants_of
+from objstore.s3.authorization.acl import WITHOUT_OWNER, grants_of
 from objstore.s3.encode.documents import account_elements, owner_element, version_header, xml_reply
-from objstore.s3.object_lock import date_text, status_text
+from objstore.s3.objects.object_lock import date_text, status_text
 from objstore.s3.outputs import (
     AclOutput,
     PolicyOutput,
@@ -17,8 +17,8 @@ from objstore.s3.outputs import (
 )
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
+from objstore.s3.syntax.xml import optional_tags, tag
 from objstore.s3.unset import EMPTY_DOCUMENTS
-from objstore.s3.xml import optional_tags, tag
 
 __all__ = ["acl", "legal_hold", "policy", "policy_status", "quota", "retention", "unset_setting"]
 

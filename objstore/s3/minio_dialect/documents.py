@@ -9,10 +9,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from objstore.model.checksum import ChecksumAlgorithm
+from objstore.model.checksums.algorithms import ChecksumAlgorithm
 from objstore.model.errors import InvalidRequest, MalformedPolicy, NotImplementedByStore
 from objstore.policy.loose import NO_STATEMENTS, loose_bucket_policy
-from objstore.s3 import xml
 from objstore.s3.minio_dialect.difference import Difference
 from objstore.s3.operation import BodyKind, Decoder, Encoder, Operation
 from objstore.s3.outputs import (
@@ -20,7 +19,8 @@ from objstore.s3.outputs import (
 )
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
-from objstore.s3.xml import Element
+from objstore.s3.syntax import xml
+from objstore.s3.syntax.xml import Element
 
 __all__ = ["IN_DOCUMENTS"]
 

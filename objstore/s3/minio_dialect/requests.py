@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from objstore.model.objects import BucketRecord
 from objstore.s3.configurations.object_lock import has_object_lock
-from objstore.s3.encryption import SSE_HEADER
-from objstore.s3.header_plan import CHECKSUM_PREFIX, PLANS
 from objstore.s3.minio_dialect.difference import Difference, without
-from objstore.s3.object_lock import BYPASS_HEADER, LEGAL_HOLD_HEADER, MODE_HEADER
+from objstore.s3.objects.encryption import SSE_HEADER
+from objstore.s3.objects.object_lock import BYPASS_HEADER, LEGAL_HOLD_HEADER, MODE_HEADER
 from objstore.s3.operation import Decoder
 from objstore.s3.request import Headers, S3Request
+from objstore.s3.syntax.header_plan import CHECKSUM_PREFIX, PLANS
 
 __all__ = ["IN_REQUESTS"]
 

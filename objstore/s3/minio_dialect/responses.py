@@ -8,10 +8,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from objstore.s3.decode.objects import OVERRIDES
-from objstore.s3.header_plan import PLANS
-from objstore.s3.merge import MERGE_HEADERS
-from objstore.s3.metadata import literal_words
 from objstore.s3.minio_dialect.difference import Difference, user_agent, without
+from objstore.s3.objects.merge import MERGE_HEADERS
+from objstore.s3.objects.metadata import literal_words
 from objstore.s3.operation import Decoder, Encoder
 from objstore.s3.outputs import (
     ObjectHead,
@@ -19,6 +18,7 @@ from objstore.s3.outputs import (
 )
 from objstore.s3.reply import Reply
 from objstore.s3.request import Headers, Query, S3Request
+from objstore.s3.syntax.header_plan import PLANS
 
 __all__ = ["IN_RESPONSES"]
 

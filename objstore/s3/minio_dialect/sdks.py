@@ -9,10 +9,9 @@ from msgspec.structs import replace
 
 from objstore.model.encryption import DefaultEncryption
 from objstore.model.errors import NotImplementedByStore
-from objstore.model.lifecycle_actions import CLASS_ORDER
-from objstore.s3.copy_source import with_literal_plus
-from objstore.s3.dates import parse_http_date
+from objstore.model.lifecycle.actions import CLASS_ORDER
 from objstore.s3.minio_dialect.difference import Difference, user_agent
+from objstore.s3.objects.copy_source import with_literal_plus
 from objstore.s3.operation import Decoder, Encoder
 from objstore.s3.outputs import (
     CompleteMultipartUploadOutput,
@@ -20,7 +19,8 @@ from objstore.s3.outputs import (
 )
 from objstore.s3.reply import Reply
 from objstore.s3.request import Headers, S3Request
-from objstore.s3.xml import Element
+from objstore.s3.syntax.dates import parse_http_date
+from objstore.s3.syntax.xml import Element
 
 __all__ = ["FOR_SDKS"]
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from objstore.model.objects import Conditions
-from objstore.s3.acl import GRANT_HEADERS
+from objstore.s3.authorization.acl import GRANT_HEADERS
 from objstore.s3.minio_dialect.difference import Difference, without
 from objstore.s3.operation import Decoder, Operation
 from objstore.s3.request import S3Request

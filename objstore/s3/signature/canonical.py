@@ -18,7 +18,7 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from objstore.s3.memo import Memo
+from objstore.s3.syntax.memo import Memo
 
 __all__ = [
     "SIGNED_HEADERS",

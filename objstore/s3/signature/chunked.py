@@ -11,7 +11,7 @@ from binascii import b2a_hex
 from collections.abc import Iterable
 from typing import Final
 
-from objstore.model.digests import EMPTY_SHA256
+from objstore.model.checksums.digests import EMPTY_SHA256
 from objstore.s3.signature.canonical import hash_of_text
 from objstore.s3.signature.outcome import Authenticated
 from objstore.s3.signature.verify import signature_mismatch

@@ -12,12 +12,12 @@ from collections.abc import Mapping
 from typing import Final
 
 from objstore.model.errors import AccessDenied, InvalidAccessKeyId, InvalidArgument
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.signature.keys import SigningKey
 from objstore.s3.signature.outcome import UNSIGNED, Anonymous, Authenticated, Mechanism
 from objstore.s3.signature.scope import Blame, parse_scope
 from objstore.s3.signature.timestamps import parse_basic
 from objstore.s3.signature.verify import ALGORITHM, Trust, signature_mismatch
+from objstore.s3.syntax.arguments import invalid_argument
 
 __all__ = ["SIGNATURE_FIELDS", "authenticate_form"]
 

@@ -9,8 +9,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from objstore.model.checksum import ChecksumAlgorithm
-from objstore.model.digests import decode_digest, digest_of
+from objstore.model.checksums.algorithms import ChecksumAlgorithm
+from objstore.model.checksums.digests import decode_digest, digest_of
 from objstore.model.errors import AccessDenied, InvalidArgument
 from objstore.s3.signature.canonical import decode_component, query_pairs
 from objstore.s3.signature.presigned import PARAMETERS

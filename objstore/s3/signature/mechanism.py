@@ -18,7 +18,6 @@ from objstore.model.errors import (
     InvalidArgument,
 )
 from objstore.model.instant import Instant
-from objstore.s3.memo import Memo
 from objstore.s3.signature.canonical import (
     QueryPairs,
     SignedParts,
@@ -40,6 +39,7 @@ from objstore.s3.signature.presigned import PRESIGNED_MARKERS, authenticate_pres
 from objstore.s3.signature.v2 import V2_MARKERS, authenticate_header_v2, authenticate_presigned_v2
 from objstore.s3.signature.v4 import authenticate_header
 from objstore.s3.signature.verify import Trust
+from objstore.s3.syntax.memo import Memo
 
 __all__ = ["Authenticator", "is_presigned"]
 

@@ -11,10 +11,10 @@ from typing import Final
 
 import msgspec
 
-from objstore.model.digests import EMPTY_SHA256
+from objstore.model.checksums.digests import EMPTY_SHA256
 from objstore.model.errors import BadRequestError
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.signature.keys import SERVICE, SigningKey
+from objstore.s3.syntax.arguments import invalid_argument
 
 __all__ = [
     "Anonymous",

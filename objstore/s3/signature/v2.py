@@ -14,7 +14,6 @@ from typing import Final
 
 from objstore.model.errors import AccessDenied, BadRequestError, InvalidAccessKeyId
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.s3.arguments import invalid_argument
 from objstore.s3.signature.canonical import SignedParts, decode_component
 from objstore.s3.signature.keys import SigningKey
 from objstore.s3.signature.outcome import (
@@ -26,6 +25,7 @@ from objstore.s3.signature.outcome import (
 )
 from objstore.s3.signature.timestamps import format_basic, format_extended, parse_http_date
 from objstore.s3.signature.verify import Trust, check_request_time, signature_mismatch
+from objstore.s3.syntax.arguments import invalid_argument
 
 __all__ = ["V2_MARKERS", "authenticate_header_v2", "authenticate_presigned_v2"]
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from objstore.admin.capacity import CapacityReader
-from objstore.admin.store import StoreView
+from objstore.admin.store.capacity import CapacityReader
+from objstore.admin.store.overview import StoreView
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
 

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, ClassVar
 import structlog
 
 from objstore.cluster.cluster_time import CLOCK_WORD, CorrectedClock
-from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
@@ -25,52 +24,53 @@ from objstore.config.cluster_secret import read_secret_file
 from objstore.config.root_keys import KeyPair, RootKeys, configured_root_keys
 from objstore.config.settings import Secret, Settings
 from objstore.consensus import ReplicaId
-from objstore.drives.cluster_drives import ClusterDrives, register_drives
-from objstore.drives.directories import DataDirectories, DataDirectory
-from objstore.drives.inventory import DriveInventory
-from objstore.drives.mark_out import DriveMarkOutJob
-from objstore.drives.monitor import DriveMonitor
-from objstore.drives.published import digest_of, published_directories
-from objstore.drives.space_meter import PHYSICAL, SPACE, Space
+from objstore.drive_management.cluster_drives import ClusterDrives, register_drives
+from objstore.drive_management.directories import DataDirectories, DataDirectory
+from objstore.drive_management.inventory import DriveInventory
+from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
+from objstore.drive_management.monitoring.monitor import DriveMonitor
+from objstore.drive_management.monitoring.space_meter import PHYSICAL, SPACE, Space
+from objstore.drive_management.published import digest_of, published_directories
+from objstore.etcd.cluster_control import ClusterControl
+from objstore.etcd.member_selection import EtcdMembersJob
+from objstore.etcd.mirror.directory import MIRROR_COPIES
+from objstore.etcd.mirror.etcd_mirror import EtcdMirror
+from objstore.etcd.mirror.serving_leases import ServingLeases
+from objstore.etcd.mirror.sync import await_current
+from objstore.etcd.recovery.restored_buckets import RestoredBuckets
+from objstore.health.diagnosis import Diagnosis, Problem, drive_problems, shared_settings
+from objstore.health.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
+from objstore.health.redundancy import RedundancyHandler
+from objstore.health.report import HealthChecks
+from objstore.health.voter_survey import ClusterSurvey
 from objstore.integrity.cluster_check import ClusterCheck
-from objstore.machine import boot_time_s
-from objstore.membership.control.directory import MIRROR_COPIES
-from objstore.membership.control.etcd_members import EtcdMembersJob
-from objstore.membership.control.restored_buckets import RestoredBuckets
-from objstore.membership.control.serving_leases import ServingLeases
-from objstore.membership.control.store import ClusterControl
-from objstore.membership.control.sync import await_current
-from objstore.membership.health.diagnosis import Diagnosis, Problem, drive_problems, shared_settings
-from objstore.membership.health.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
-from objstore.membership.health.redundancy import RedundancyHandler
-from objstore.membership.health.report import HealthChecks
-from objstore.membership.health.voter_survey import ClusterSurvey
-from objstore.membership.joining.auto_encryption import record_auto_encryption
-from objstore.membership.joining.root_keys import (
-    record_root_key,
-    replace_shared_pair,
-    shared_root_keys,
-)
-from objstore.membership.joining.standalone_migration import forget_control
-from objstore.membership.local.catalog import open_catalog
-from objstore.membership.local.drive_rollback import RollbackCheck
-from objstore.membership.local.drives import (
-    DriveOwner,
-    open_local_drives,
-    record_gateway,
-)
-from objstore.membership.nodes.changes import RingChanges
-from objstore.membership.nodes.mark_out import MarkOutJob
-from objstore.membership.recovery.command import emptied_partitions
 from objstore.metadata.nodes.node import CatalogNode
-from objstore.metadata.replicas.host import ReplicaHost
-from objstore.metadata.replicas.statistics import ReplicaStatistics
+from objstore.metadata.replicas.hosting.host import ReplicaHost
+from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics
 from objstore.model.instant import Clock
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import BucketId
 from objstore.model.startup import StartupError
+from objstore.node_management.changes.mark_out import MarkOutJob
+from objstore.node_management.changes.requests import RingChanges
+from objstore.node_management.joining.auto_encryption import record_auto_encryption
+from objstore.node_management.joining.root_keys import (
+    record_root_key,
+    replace_shared_pair,
+    shared_root_keys,
+)
+from objstore.node_management.joining.standalone_migration import forget_control
+from objstore.node_management.local.catalog import open_catalog
+from objstore.node_management.local.drive_rollback import RollbackCheck
+from objstore.node_management.local.drives import (
+    DriveOwner,
+    open_local_drives,
+    record_gateway,
+)
+from objstore.node_management.recovery.command import emptied_partitions
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.health import Readiness
+from objstore.operating_system.machine import boot_time_s
 from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
@@ -88,8 +88,8 @@ from objstore.server.workers.drive_updates import register_drive_failures
 from objstore.server.workers.messages import NodePlace
 from objstore.server.workers.peer_health import register_peer_health
 from objstore.server.workers.trace_polls import trace_nodes
-from objstore.service.policy_warnings import register_policy_warnings
-from objstore.service.quota_writes import cluster_writes
+from objstore.service.buckets.policy_warnings import register_policy_warnings
+from objstore.service.quotas.cluster_writes import cluster_writes
 from objstore.storage.timed_system import TimedSystem
 
 if TYPE_CHECKING:
@@ -244,7 +244,7 @@ class ClusterBackend(Backend):
         )
 
     def admin_operations(self) -> Iterable[Operation]:
-        from objstore.admin.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
+        from objstore.admin.store.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
 
         return NodesView(self.peers.views, self.changes, self.redundancy.next_loss).operations()
 

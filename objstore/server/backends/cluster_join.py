@@ -16,22 +16,25 @@ from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.control_address import parse_control
 from objstore.config.nodes import own_node
 from objstore.config.settings import Settings
-from objstore.drives.catalog_paths import log_unlisted_catalog_drives
-from objstore.drives.control_mirror import FOLDER
-from objstore.membership.control.etcd_node import NodeSetup, needed_program
-from objstore.membership.control.location import locate_control
-from objstore.membership.control.store import ClusterControl, open_cluster_control
-from objstore.membership.joining.bootstrap import (
+from objstore.drive_management.startup.catalog_paths import log_unlisted_catalog_drives
+from objstore.drive_management.startup.control_mirror import FOLDER
+from objstore.etcd.cluster_control import ClusterControl, open_cluster_control
+from objstore.etcd.mirror.location import locate_control
+from objstore.etcd.node_role import NodeSetup, needed_program
+from objstore.model.names import NodeId
+from objstore.node_management.changes.gateways import deregister_gateway, keep_gateway_registered
+from objstore.node_management.changes.member_watch import MemberWatch
+from objstore.node_management.joining.bootstrap import (
     Bootstrapper,
     awaited,
     begin_cluster,
     require_first,
     require_no_other,
 )
-from objstore.membership.joining.join import find_cluster, listening, nodes_notice, report_wait
-from objstore.membership.joining.standalone_migration import standalone_store
-from objstore.membership.joining.stored_roster import stored_roster
-from objstore.membership.local.drives import (
+from objstore.node_management.joining.join import find_cluster, listening, nodes_notice, report_wait
+from objstore.node_management.joining.standalone_migration import standalone_store
+from objstore.node_management.joining.stored_roster import stored_roster
+from objstore.node_management.local.drives import (
     DriveOwner,
     had_catalog_replica,
     name_without_disks,
@@ -39,11 +42,8 @@ from objstore.membership.local.drives import (
     require_readable,
     stop_for_late_drives,
 )
-from objstore.membership.nodes.gateways import deregister_gateway, keep_gateway_registered
-from objstore.membership.nodes.member_watch import MemberWatch
-from objstore.membership.recovery.command import ClusterRecovery, ThisNode
-from objstore.membership.recovery.expulsion import enforce_expulsion
-from objstore.model.names import NodeId
+from objstore.node_management.recovery.command import ClusterRecovery, ThisNode
+from objstore.node_management.recovery.expulsion import enforce_expulsion
 from objstore.server.process.memory_plan import PEERS_SHARE
 from objstore.server.process.resource_limits import memory_limit
 from objstore.server.request_path import Process

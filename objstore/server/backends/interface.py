@@ -12,34 +12,34 @@ from typing import TYPE_CHECKING, ClassVar
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.config.settings import Settings
-from objstore.drives.directories import DataDirectories
-from objstore.drives.inventory import DriveInventory
-from objstore.drives.space_meter import SpaceMeter
+from objstore.drive_management.directories import DataDirectories
+from objstore.drive_management.inventory import DriveInventory
+from objstore.drive_management.monitoring.space_meter import SpaceMeter
+from objstore.health.diagnosis import Diagnosis, Problem, slow_drives
+from objstore.jobs.healing.rebalance import NodeCatalog
+from objstore.jobs.healing.rebalance_progress import lack_of_space
 from objstore.jobs.job import Job
-from objstore.jobs.rebalance import NodeCatalog
-from objstore.jobs.rebalance_progress import lack_of_space
-from objstore.membership.health.diagnosis import Diagnosis, Problem, slow_drives
-from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
+from objstore.metadata.replicas.hosting.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.health import Readiness
+from objstore.operating_system.hung_directories import responding
 from objstore.replication.protection import Protection, protection_of
 from objstore.replication.scheme import describe_ring
 from objstore.rpc.router import Router
 from objstore.server.request_path import Mode, RequestPath, Stores
 from objstore.server.root_keys import KeyDirectories, RootKeyManager
-from objstore.service.gated_catalog import GatedCatalog
-from objstore.service.writes_in_flight import WritesInFlight
-from objstore.survey import responding
+from objstore.service.quotas.writes_in_flight import WritesInFlight
+from objstore.service.writes.gated_catalog import GatedCatalog
 
 if TYPE_CHECKING:
     from objstore.admin.operation import Operation
     from objstore.cluster.peers.peers import Peers
-    from objstore.drives.cluster_drives import ClusterDrives
-    from objstore.drives.mark_out import DriveMarkOutJob
-    from objstore.membership.control.serving_leases import ServingLeases
-    from objstore.membership.health.fault_tolerance import ToleranceHandler
-    from objstore.membership.health.report import HealthChecks
-    from objstore.metadata.replicas.host import ReplicaHost
+    from objstore.drive_management.cluster_drives import ClusterDrives
+    from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
+    from objstore.etcd.mirror.serving_leases import ServingLeases
+    from objstore.health.fault_tolerance import ToleranceHandler
+    from objstore.health.report import HealthChecks
+    from objstore.metadata.replicas.hosting.host import ReplicaHost
     from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
 
@@ -79,7 +79,7 @@ class Backend(Stores, ABC):
     def tolerance_handler(self) -> ToleranceHandler: ...
 
     def health_checks(self, readiness: Readiness) -> HealthChecks:
-        from objstore.membership.health.report import HealthChecks  # noqa: PLC0415 - loaded after the start
+        from objstore.health.report import HealthChecks  # noqa: PLC0415 - loaded after the start
 
         async def rebalance() -> list[Problem]:
             text = await lack_of_space(self.control, self.rings.version)

@@ -9,22 +9,21 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from objstore import timeouts
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_marks import Marks
 from objstore.config.settings import Settings
 from objstore.consensus import ReplicaId
-from objstore.drives.control_store import open_control
-from objstore.drives.degraded import Availability
-from objstore.drives.directories import DataDirectories, DataDirectory
-from objstore.drives.inventory import DriveInventory
-from objstore.drives.local_catalog import NodeReplicas
-from objstore.drives.mark_out import DriveMarkOutJob
-from objstore.drives.monitor import DriveMonitor
+from objstore.drive_management.control_store import open_control
+from objstore.drive_management.directories import DataDirectories, DataDirectory
+from objstore.drive_management.inventory import DriveInventory
+from objstore.drive_management.local_catalog import NodeReplicas
+from objstore.drive_management.monitoring.degraded import Availability
+from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
+from objstore.drive_management.monitoring.monitor import DriveMonitor
+from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
-from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import register_replica_writer
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, is_catalog_drive
@@ -35,6 +34,7 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
+from objstore.runtime import timeouts
 from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import (
     add_health_checks,
@@ -46,10 +46,10 @@ from objstore.server.backends.standalone import (
 )
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.drive_updates import register_drive_failures
-from objstore.service.writes_in_flight import WritesInFlight
+from objstore.service.quotas.writes_in_flight import WritesInFlight
 
 if TYPE_CHECKING:
-    from objstore.membership.health.fault_tolerance import ToleranceHandler
+    from objstore.health.fault_tolerance import ToleranceHandler
 
 __all__ = ["open_multidrive"]
 
@@ -83,7 +83,7 @@ class MultidriveBackend(Backend):
         register_drive_failures(router, self.directories)
 
     def tolerance_handler(self) -> ToleranceHandler:
-        from objstore.membership.health.voter_survey import survey_drives  # noqa: PLC0415 - loaded after the start
+        from objstore.health.voter_survey import survey_drives  # noqa: PLC0415 - loaded after the start
 
         return standalone_tolerance(
             self,

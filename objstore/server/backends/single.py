@@ -13,11 +13,11 @@ import apsw
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.config.settings import Settings
-from objstore.drives.catalog_monitor import CatalogDriveMonitor
-from objstore.drives.degraded import Availability
-from objstore.drives.directories import DataDirectories
-from objstore.drives.inventory import DriveInventory
-from objstore.drives.large_pages import permit_large_pages
+from objstore.drive_management.directories import DataDirectories
+from objstore.drive_management.inventory import DriveInventory
+from objstore.drive_management.large_pages import permit_large_pages
+from objstore.drive_management.monitoring.catalog_monitor import CatalogDriveMonitor
+from objstore.drive_management.monitoring.degraded import Availability
 from objstore.metadata.single_catalog import SingleCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.stores import CatalogStore
@@ -39,13 +39,13 @@ from objstore.server.backends.standalone import (
 )
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
-from objstore.service.writes_in_flight import WritesInFlight
+from objstore.service.quotas.writes_in_flight import WritesInFlight
 from objstore.sqlite.ballast import BALLAST_BYTES
 from objstore.sqlite.file import OBSTACLES
 from objstore.sqlite.overlay import overlaid
 
 if TYPE_CHECKING:
-    from objstore.membership.health.fault_tolerance import ToleranceHandler
+    from objstore.health.fault_tolerance import ToleranceHandler
     from objstore.rpc.shared_page import SharedPage
 
 __all__ = ["open_single"]
@@ -70,7 +70,7 @@ class SingleBackend(Backend):
         register_writer(router, self.store.writer.submit)
 
     def tolerance_handler(self) -> ToleranceHandler:
-        from objstore.membership.health.voter_survey import survey_one_drive  # noqa: PLC0415 - loaded after the start
+        from objstore.health.voter_survey import survey_one_drive  # noqa: PLC0415 - loaded after the start
 
         survey = partial(survey_one_drive, self.catalog, lambda: self.monitor.is_online)
         return standalone_tolerance(self, survey)

@@ -25,18 +25,28 @@ from objstore.config.root_keys import (
     read_key_copies,
 )
 from objstore.config.settings import Settings
-from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
-from objstore.drives.directories import DataDirectories
-from objstore.drives.file_limit import drive_settings
-from objstore.drives.file_owners import foreign_files, foreign_files_error
-from objstore.drives.read_only import read_only
-from objstore.drives.root_key_copies import differing_copies
-from objstore.drives.store_key import RESET_FILE, find_store_key, is_reset_requested, open_store_key
-from objstore.iam.root_rotation import read_rotation
+from objstore.drive_management.directories import DataDirectories
+from objstore.drive_management.file_limit import drive_settings
+from objstore.drive_management.monitoring.degraded import (
+    Availability,
+    degraded_state,
+    unavailable_reason,
+)
+from objstore.drive_management.root_key_copies import differing_copies
+from objstore.drive_management.startup.file_owners import foreign_files, foreign_files_error
+from objstore.drive_management.startup.read_only import read_only
+from objstore.drive_management.store_key import (
+    RESET_FILE,
+    find_store_key,
+    is_reset_requested,
+    open_store_key,
+)
+from objstore.iam.state.root_rotation import read_rotation
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
+from objstore.operating_system.hung_directories import responding
 from objstore.replication.data_rings import DataRings
 from objstore.replication.scheme import describe
 from objstore.server.backends.interface import Backend, in_service, key_directories
@@ -46,10 +56,9 @@ from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.layout import SHARDS_NAME
 from objstore.storage.timed_system import TimedSystem
 from objstore.storage.trash_lock import lock_folder
-from objstore.survey import responding
 
 if TYPE_CHECKING:
-    from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
+    from objstore.health.fault_tolerance import Survey, ToleranceHandler
 
 __all__ = [
     "add_health_checks",
@@ -211,7 +220,7 @@ def standalone_tolerance(
     survey: Callable[[], Awaitable[Survey]],
     place_catalog: Callable[[], Awaitable[None]] | None = None,
 ) -> ToleranceHandler:
-    from objstore.membership.health.fault_tolerance import ToleranceHandler  # noqa: PLC0415 - loaded after the start
+    from objstore.health.fault_tolerance import ToleranceHandler  # noqa: PLC0415 - loaded after the start
 
     return ToleranceHandler(
         control=backend.control,

@@ -8,7 +8,7 @@ from threading import Lock
 from typing import Any, NamedTuple
 
 from objstore.console import API_PATH
-from objstore.lazy_imports import load
+from objstore.runtime.lazy_imports import load
 from objstore.server.http.listener import AsgiApp
 
 __all__ = ["AdminApiRouter", "ConsoleApps", "LazyConsole"]

@@ -12,25 +12,25 @@ from starlette.routing import Mount
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from objstore import __version__
-from objstore.admin.access_keys import AccessKeysApi
+from objstore.admin.access.access_keys import AccessKeysApi
+from objstore.admin.access.iam import iam_operations
+from objstore.admin.access.policies import PolicyViews
+from objstore.admin.access.shares import ShareViews
 from objstore.admin.api import AdminApi
 from objstore.admin.body import read_body
-from objstore.admin.bucket_replication import BucketReplicationApi
-from objstore.admin.buckets import BucketViews
-from objstore.admin.changes import ChangeFeedApi
+from objstore.admin.buckets.change_feed import ChangeFeedApi
+from objstore.admin.buckets.lifecycle import LifecyclePreviews
+from objstore.admin.buckets.listing import BucketViews
+from objstore.admin.buckets.reports import ReportsApi
 from objstore.admin.connection import host_name
 from objstore.admin.errors import ConsoleError
-from objstore.admin.iam import iam_operations
-from objstore.admin.lifecycle import LifecyclePreviews
 from objstore.admin.operation import Operation
-from objstore.admin.policies import PolicyViews
 from objstore.admin.principal import AdminPrincipal
-from objstore.admin.replication_verify import ReplicationVerifyApi
-from objstore.admin.reports import ReportsApi
+from objstore.admin.protection.snapshot_schedules import SnapshotSchedulesApi
+from objstore.admin.protection.snapshots import SnapshotsApi
+from objstore.admin.replication.status import BucketReplicationApi
+from objstore.admin.replication.verify import ReplicationVerifyApi
 from objstore.admin.responses import JsonResponse
-from objstore.admin.shares import ShareViews
-from objstore.admin.snapshot_schedules import SnapshotSchedulesApi
-from objstore.admin.snapshots import SnapshotsApi
 from objstore.api.app import NodeApp
 from objstore.api.edge import Edge
 from objstore.api.pipeline import CALLER
@@ -47,21 +47,21 @@ from objstore.console.openid import OpenId
 from objstore.console.revoked_sessions import RevokedSessions
 from objstore.console.session import Sessions
 from objstore.console.zip_route import ZipRoute
-from objstore.iam.records import account_named
-from objstore.iam.sessions import Sessions as StsSessions
+from objstore.iam.state.records import account_named
+from objstore.iam.sts.sessions import Sessions as StsSessions
 from objstore.iceberg.admin import WarehousesApi
 from objstore.iceberg.rollback import Rollbacks
 from objstore.model.errors import Unavailable
 from objstore.policy.caller import Caller
-from objstore.s3.operations import OPERATIONS
+from objstore.s3.routing.operations import OPERATIONS
 from objstore.s3.signature import SignedParts
 from objstore.server.console.lazy import ConsoleApps
 from objstore.server.gateway.build import Gateway, GatewayParts
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.server.gateway.issuer_secrets import secret_for
-from objstore.service.identities import ROOT
+from objstore.service.access.identities import ROOT
+from objstore.service.object_data.reading import ObjectReader
 from objstore.service.pitr.records import RestoreRecords
-from objstore.service.reading import ObjectReader
 
 __all__ = ["mount_console"]
 

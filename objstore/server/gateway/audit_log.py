@@ -10,12 +10,12 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from objstore.api.edge import Edge
-from objstore.iam.denials import statement_name
-from objstore.iam.directory import Directory
+from objstore.iam.authorization.denials import statement_name
+from objstore.iam.state.directory import Directory
 from objstore.model.instant import MS_PER_SECOND
 from objstore.observability.audit import Access, RequestRecord, claimed_key
 from objstore.policy.decision import Source
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 
 __all__ = ["AuditFormat", "AuditLog"]
 

@@ -32,18 +32,18 @@ from objstore.config.addresses import ANY_HOST, host_names, parse_address
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import AccessSettings, ListenSettings, Settings
 from objstore.encryption.key_service import KeyService
-from objstore.iam.denials import DenialLog
-from objstore.iam.directory import Directory
-from objstore.iam.issuer_keys import IssuerKeys
-from objstore.iam.ldap_access import LdapAccess
-from objstore.iam.root_rotation import open_rotation
-from objstore.iam.sealing import Sealer
-from objstore.iam.sessions import Sessions
-from objstore.machine import ThreadPool, lower_thread_priority
+from objstore.iam.authorization.denials import DenialLog
+from objstore.iam.ldap.administration import LdapAccess
+from objstore.iam.oidc.issuer_keys import IssuerKeys
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.root_rotation import open_rotation
+from objstore.iam.state.sealing import Sealer
+from objstore.iam.sts.sessions import Sessions
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
+from objstore.operating_system.machine import ThreadPool, lower_thread_priority
 from objstore.replication.store import DataStore
 from objstore.s3.configurations.website import WEBSITE
 from objstore.s3.cors import default_configuration
@@ -57,18 +57,18 @@ from objstore.server.gateway.query_actions import Actions, open_ldap, query_acti
 from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
 from objstore.server.process.memory_plan import plan_memory
-from objstore.service.access_log import AccessLogBuffer
-from objstore.service.account_quota import AccountQuotas
-from objstore.service.command_pipeline import CommandPipeline
-from objstore.service.delivery import Delivery
-from objstore.service.gated_catalog import GatedCatalog
-from objstore.service.identities import ROOT, Identities, UserEntry
-from objstore.service.lost_data import LostData
+from objstore.service.access.identities import ROOT, Identities, UserEntry
+from objstore.service.access.share_counters import ShareCounters
+from objstore.service.object_data.lost_data import LostData
 from objstore.service.ports import Ids
+from objstore.service.quotas.account_quota import AccountQuotas
+from objstore.service.quotas.writes_in_flight import InFlight
 from objstore.service.registry import BucketRegistry
-from objstore.service.share_counters import ShareCounters
-from objstore.service.targets import TargetRegistry
-from objstore.service.writes_in_flight import InFlight
+from objstore.service.reports.access_log import AccessLogBuffer
+from objstore.service.reports.delivery import Delivery
+from objstore.service.targets.registry import TargetRegistry
+from objstore.service.writes.command_pipeline import CommandPipeline
+from objstore.service.writes.gated_catalog import GatedCatalog
 
 if TYPE_CHECKING:
     from objstore.iceberg.files import ObjectServices

@@ -13,7 +13,6 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from objstore import tracing
 from objstore.api.app import Asgi
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
@@ -21,12 +20,13 @@ from objstore.api.exchange import RECORD
 from objstore.api.respond import Send
 from objstore.config.addresses import ANY_HOST
 from objstore.config.settings import LogSettings, Settings
-from objstore.iam.directory import Directory
+from objstore.iam.state.directory import Directory
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.audit import CURRENT, Access, RequestRecord
 from objstore.observability.live_trace import LiveTrace
 from objstore.observability.metrics import Metrics
+from objstore.runtime import tracing
 from objstore.server.gateway.audit_log import AuditFormat, AuditLog
 from objstore.server.gateway.trace_entries import TraceEntries
 

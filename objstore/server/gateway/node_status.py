@@ -11,7 +11,7 @@ from objstore.api.app import Asgi
 from objstore.model.errors import Unavailable
 from objstore.model.instant import Clock
 from objstore.s3.signature.client import ClientSigner
-from objstore.service.identities import Identities
+from objstore.service.access.identities import Identities
 
 __all__ = ["read_status"]
 

@@ -7,20 +7,20 @@ from contextlib import closing, contextmanager
 from typing import TypeAlias
 
 from objstore.config.settings import AccessSettings, LdapSettings
-from objstore.iam.accounts import AccountActions
 from objstore.iam.actions import actions_of_iam, actions_of_sts
+from objstore.iam.authorization.denials import DenialLog
+from objstore.iam.authorization.simulation import FindVersion, SimulationActions
 from objstore.iam.call import Handler
-from objstore.iam.denials import DenialLog
-from objstore.iam.directory import Directory
-from objstore.iam.issuer_keys import IssuerKeys
-from objstore.iam.ldap_access import LdapAccess
-from objstore.iam.records import account_named
-from objstore.iam.sessions import Sessions
-from objstore.iam.simulation import FindVersion, SimulationActions
-from objstore.iam.tokens import StsOptions
+from objstore.iam.entities.accounts import AccountActions
+from objstore.iam.ldap.administration import LdapAccess
+from objstore.iam.oidc.issuer_keys import IssuerKeys
+from objstore.iam.state.directory import Directory
+from objstore.iam.state.records import account_named
+from objstore.iam.sts.actions import StsOptions
+from objstore.iam.sts.sessions import Sessions
 from objstore.model.instant import Clock
-from objstore.service.account_quota import AccountQuotas
-from objstore.service.identities import ROOT, Identities
+from objstore.service.access.identities import ROOT, Identities
+from objstore.service.quotas.account_quota import AccountQuotas
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["Actions", "open_ldap", "query_actions"]
@@ -35,7 +35,7 @@ def open_ldap(settings: LdapSettings, directory: Directory, clock: Clock) -> Ite
     if not settings.ldap_servers:
         yield LdapAccess(directory, None)
         return
-    from objstore.iam.ldap_users import LdapUsers  # noqa: PLC0415 - see above
+    from objstore.iam.ldap.users import LdapUsers  # noqa: PLC0415 - see above
 
     with closing(LdapUsers(settings, directory, clock)) as users:
         yield LdapAccess(directory, users)

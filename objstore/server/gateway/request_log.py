@@ -6,7 +6,7 @@ from typing import Any
 
 import structlog
 
-from objstore.iam.denials import DenialLog
+from objstore.iam.authorization.denials import DenialLog
 from objstore.model.errors import ClientDisconnected, ObjstoreError, SlowDown
 from objstore.observability.metrics import Metrics
 

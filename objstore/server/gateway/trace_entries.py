@@ -18,8 +18,8 @@ from objstore.api.edge import Edge
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.observability.audit import RequestRecord
 from objstore.observability.live_trace import Entry, LiveTrace
-from objstore.s3.dates import iso_date
-from objstore.s3.hosts import read_host
+from objstore.s3.routing.hosts import read_host
+from objstore.s3.syntax.dates import iso_date
 from objstore.server.gateway.audit_log import AuditFormat
 
 __all__ = ["TraceEntries", "redacted_query"]

@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 from time import monotonic, sleep
 from typing import Final
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.server.http.head import error_answer
 
 __all__ = ["reject_waiting"]

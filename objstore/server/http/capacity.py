@@ -6,9 +6,9 @@ import asyncio
 from time import monotonic
 from typing import Final, Protocol
 
-from objstore.clock import SystemClock
 from objstore.config.settings import ListenSettings
 from objstore.model.limits import KIB
+from objstore.operating_system.clock import SystemClock
 from objstore.scheduling.memory import BUDGET, Use
 from objstore.server.http.head import HeadDate
 from objstore.server.http.proxies import TrustedProxies

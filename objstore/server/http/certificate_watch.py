@@ -10,9 +10,9 @@ from typing import Final
 
 import structlog
 
-from objstore.clock import SystemClock
 from objstore.config.settings import Settings
 from objstore.model.startup import StartupError
+from objstore.operating_system.clock import SystemClock
 from objstore.server.http.tls import expiry_notice, expiry_s, reload_tls
 
 __all__ = ["FilesSeen", "reload_certificate", "see_files", "watch_files"]

@@ -22,9 +22,9 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.protocols.utils import get_local_addr, get_remote_addr
 from uvicorn.server import ServerState
 
-from objstore import machine
 from objstore.api.app import is_health_probe
 from objstore.model.limits import KIB, MIB
+from objstore.operating_system import machine
 from objstore.scheduling.ticket import CLIENT
 from objstore.server.http.capacity import (
     COUNTED_BYTES_MIN,

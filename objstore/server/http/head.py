@@ -17,8 +17,8 @@ from msgspec import Struct
 
 from objstore.model.errors import InvariantError, check
 from objstore.model.instant import MS_PER_SECOND, Clock
-from objstore.s3.dates import http_date
-from objstore.s3.xml import escape_text
+from objstore.s3.syntax.dates import http_date
+from objstore.s3.syntax.xml import escape_text
 
 __all__ = ["HeadDate", "RenderedHead", "error_answer", "render_error", "render_head"]
 

@@ -18,15 +18,15 @@ from typing import Any, cast
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
-from objstore import machine
 from objstore.config.settings import ListenSettings
 from objstore.model.instant import Clock
+from objstore.operating_system import machine
+from objstore.runtime.tasks import until_tick
 from objstore.scheduling.fair_queue import WAIT_S_MAX
 from objstore.server.http.capacity import ConnectionLimits, ConnectionMemory
 from objstore.server.http.head import HeadDate
 from objstore.server.http.protocol import HttpProtocol
 from objstore.server.http.rejections import refuse_http
-from objstore.tasks import until_tick
 
 __all__ = ["AsgiApp", "Listener"]
 

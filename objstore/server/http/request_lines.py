@@ -11,7 +11,7 @@ from typing import Final
 from urllib.parse import quote_from_bytes, unquote
 
 from objstore.model.errors import InvalidUri
-from objstore.s3.target import percent_decode
+from objstore.s3.routing.target import percent_decode
 from objstore.server.http.rejections import RefusedError
 
 __all__ = ["decoded_path", "escape_line", "origin_form", "part_end"]

@@ -14,7 +14,7 @@ from objstore.api.app import NodeApp
 from objstore.api.body import Receive
 from objstore.api.respond import Send
 from objstore.console import API_PATH
-from objstore.s3.hosts import HostNames
+from objstore.s3.routing.hosts import HostNames
 from objstore.server.http.listener import AsgiApp
 from objstore.server.http.rejections import refuse_start
 

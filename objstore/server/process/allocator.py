@@ -14,8 +14,8 @@ import gc
 import threading
 from typing import Final
 
-from objstore import machine
 from objstore.model.limits import MIB
+from objstore.operating_system import machine
 from objstore.server.process.resource_limits import address_space_limit
 
 __all__ = ["keep_freed_memory", "settle_objects", "share_one_heap"]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["new_event_loop"]
 

@@ -8,8 +8,10 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import Final, NamedTuple
 
-from objstore import machine
-from objstore.cgroups import (
+from objstore.model.limits import KIB
+from objstore.model.startup import StartupError
+from objstore.operating_system import machine
+from objstore.operating_system.cgroups import (
     GROUPS,
     OWN_GROUPS,
     cgroup_directories,
@@ -17,8 +19,6 @@ from objstore.cgroups import (
     cgroup_words,
     memory_limit,
 )
-from objstore.model.limits import KIB
-from objstore.model.startup import StartupError
 
 __all__ = [
     "ResourceLimits",
@@ -85,7 +85,8 @@ def _cpu_quotas(directories: Iterator[Path]) -> Iterator[float]:
 def require_threads(directories: int) -> None:
     """Raise `StartupError` unless the process can start one thread for each activity that must never wait for another.
 
-    Threads count toward process limits. `objstore.machine.ThreadPool` uses more than this minimum if they are available.
+    Threads count toward process limits. `objstore.operating_system.machine.ThreadPool` uses more than this minimum if they are
+    available.
     """
     needed = THREADS_ALONE + THREADS_A_DIRECTORY * directories
     is_over = Event()

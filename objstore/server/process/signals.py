@@ -19,11 +19,17 @@ from typing import Final
 
 import structlog
 
-from objstore import machine, timeouts
-from objstore.child import kill_children
+from objstore.operating_system import machine
+from objstore.operating_system.child_processes import kill_children
+from objstore.operating_system.hung_directories import (
+    is_late,
+    log_late_directories,
+    responding,
+    survey,
+)
+from objstore.runtime import timeouts
 from objstore.server.process.terminal import StartTerminal
 from objstore.server.process.watchdog import Watchdog
-from objstore.survey import is_late, log_late_directories, responding, survey
 
 __all__ = [
     "EXIT_IN_ORDER",

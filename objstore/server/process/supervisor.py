@@ -14,7 +14,7 @@ from collections.abc import Iterator, MutableMapping
 from contextlib import contextmanager, suppress
 from typing import Final, Self
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["Supervisor"]
 

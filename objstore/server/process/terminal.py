@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import signal
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["StartTerminal", "outlast_reloads"]
 

@@ -16,8 +16,9 @@ from typing import Final
 
 import structlog
 
-from objstore import machine, timeouts
-from objstore.tasks import supervised_thread
+from objstore.operating_system import machine
+from objstore.runtime import timeouts
+from objstore.runtime.tasks import supervised_thread
 
 __all__ = ["Watchdog"]
 

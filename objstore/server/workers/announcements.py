@@ -10,7 +10,7 @@ from objstore.model.names import CanonicalId
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.service.writes_in_flight import InFlight
+from objstore.service.quotas.writes_in_flight import InFlight
 
 __all__ = ["AnnouncedWrites", "register_announcements"]
 

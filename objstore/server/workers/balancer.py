@@ -17,11 +17,11 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from objstore import machine
+from objstore.operating_system import machine
+from objstore.runtime.tasks import until_tick
 from objstore.server.http.listener import Listener
 from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
-from objstore.tasks import until_tick
 
 __all__ = ["Balancer"]
 

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Final
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.server.http.listener import Listener
 
 __all__ = ["ChannelReceiver", "ChannelSender"]

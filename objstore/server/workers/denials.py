@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
 from typing import Final
 
-from objstore.iam.denials import DenialLog, Refused
+from objstore.iam.authorization.denials import DenialLog, Refused
 from objstore.model.errors import Unavailable
 from objstore.model.instant import Instant
 from objstore.observability.rejections import Rejections, merged

@@ -16,22 +16,22 @@ from typing import Final
 
 import msgspec
 
-from objstore.drives.directories import DataDirectories
-from objstore.drives.judge import DriveJudge
-from objstore.drives.published import OFFLINE, PublishedDirectory
+from objstore.drive_management.directories import DataDirectories
+from objstore.drive_management.monitoring.judge import DriveJudge
+from objstore.drive_management.published import OFFLINE, PublishedDirectory
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
+from objstore.operating_system.hung_directories import attempt_untested
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
+from objstore.runtime.tasks import Changes, Pacer, supervise
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import System
 from objstore.storage.verdict import DriveReport
-from objstore.survey import attempt_untested
-from objstore.tasks import Changes, Pacer, supervise
 
 __all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
 

@@ -9,7 +9,7 @@ import gc
 import signal
 import sys
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["main"]
 

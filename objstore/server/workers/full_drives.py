@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from objstore.free_space import EXHAUSTED, ON_EXHAUSTED
 from objstore.model.errors import ObjstoreError
+from objstore.operating_system.free_space import EXHAUSTED, ON_EXHAUSTED
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 

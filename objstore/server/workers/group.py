@@ -14,15 +14,15 @@ from typing import Final, Self
 
 import structlog
 
-from objstore.drives.published import PublishedDirectory
+from objstore.drive_management.published import PublishedDirectory
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.framed_transport import FramedConnection
+from objstore.runtime.tasks import TaskScope, until_tick, wait_for_event
 from objstore.server.http.listener import Listener
 from objstore.server.workers.balancer import Balancer
 from objstore.server.workers.drive_updates import SET_DIRECTORIES
 from objstore.server.workers.messages import COUNTS, DRAIN, RELOAD
 from objstore.server.workers.supervisor import START_S, WorkerSetup, WorkerSupervisor
-from objstore.tasks import TaskScope, until_tick, wait_for_event
 
 __all__ = ["WorkerGroup"]
 

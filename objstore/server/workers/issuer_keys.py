@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from objstore.iam.issuer_keys import IssuerKeys, KeyRequest, Published
+from objstore.iam.oidc.issuer_keys import IssuerKeys, KeyRequest, Published
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router

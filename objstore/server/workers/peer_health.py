@@ -12,7 +12,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.tasks import QUIET_S, until_tick, wait_for_event
+from objstore.runtime.tasks import QUIET_S, until_tick, wait_for_event
 
 __all__ = ["follow_peer_health", "register_peer_health"]
 

@@ -18,23 +18,24 @@ from typing import Final
 
 import structlog
 
-from objstore import timeouts
 from objstore.api.app import NodeApp
-from objstore.clock import SystemClock
-from objstore.jobs.clock_guard import TRUSTED_TIME
 from objstore.jobs.contention import LOAD, Load
+from objstore.jobs.monitoring.clock_guard import TRUSTED_TIME
 from objstore.jobs.runner import JobRunner
-from objstore.jobs.share_counters import ShareCounterJob
-from objstore.lazy_imports import REQUEST_MODULES, preload
-from objstore.model.crcs import load_crc_library
+from objstore.jobs.security.share_counters import ShareCounterJob
+from objstore.model.checksums.crcs import load_crc_library
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.observability.logs import configure_logs
 from objstore.observability.metrics import Metrics, ProcessCounts
+from objstore.operating_system.clock import SystemClock
 from objstore.rpc.framed_transport import FramedConnection, connect
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import PageReader
+from objstore.runtime import timeouts
+from objstore.runtime.lazy_imports import REQUEST_MODULES, preload
+from objstore.runtime.tasks import FEW_RESTARTS
 from objstore.scheduling.memory import BUDGET
 from objstore.server.client_load import WORKER_USAGE, report_demands_to_main, report_lanes_to_main
 from objstore.server.http.certificate_watch import reload_certificate
@@ -54,7 +55,6 @@ from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, 
 from objstore.server.workers.propagation import propagate_through_main, register_iam_wait
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
 from objstore.server.workers.trace_polls import trace_through_main
-from objstore.tasks import FEW_RESTARTS
 
 __all__ = ["run"]
 

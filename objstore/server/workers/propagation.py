@@ -18,7 +18,7 @@ from objstore.cluster.control.keys import IAM
 from objstore.cluster.control.lease import LEASE_WORD
 from objstore.cluster.control.problems import UNCONFIRMED
 from objstore.cluster.control.view import Write
-from objstore.iam.directory import Directory
+from objstore.iam.state.directory import Directory
 from objstore.model.errors import Unavailable, check
 from objstore.model.instant import MS_PER_SECOND
 from objstore.observability.health import NodeState, Readiness
@@ -28,7 +28,7 @@ from objstore.rpc.router import Router
 from objstore.server.request_path import Process, RequestPath
 
 if TYPE_CHECKING:
-    from objstore.membership.control.serving_leases import ServingLeases
+    from objstore.etcd.mirror.serving_leases import ServingLeases
     from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["propagate_from_main", "propagate_through_main", "register_iam_wait", "skip_at_startup"]

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from objstore.cluster.control.proxy_store import ControlStoreProxy
-from objstore.drives.file_limit import drive_settings
+from objstore.drive_management.file_limit import drive_settings
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.single_catalog import SingleCatalog

@@ -22,20 +22,20 @@ from typing import Final
 
 import structlog
 
-from objstore import machine
-from objstore.child import Child
-from objstore.drives.published import PublishedDirectory
+from objstore.drive_management.published import PublishedDirectory
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.observability.metrics import Metrics
+from objstore.operating_system import machine
+from objstore.operating_system.child_processes import Child
 from objstore.rpc.framed_transport import FramedConnection, TransportLimits, connect
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
+from objstore.runtime.tasks import Changes, until_tick, wait_for_event
 from objstore.server.workers.balancer import Balancer
 from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.drive_updates import GET_DIRECTORIES
 from objstore.server.workers.messages import ASSIGNMENT, SERVING, Assignment
 from objstore.server.workers.program import replacement
-from objstore.tasks import Changes, until_tick, wait_for_event
 
 __all__ = ["START_S", "WorkerSetup", "WorkerSupervisor"]
 

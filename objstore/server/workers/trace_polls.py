@@ -10,7 +10,7 @@ from objstore.observability.live_trace import Batch, LiveTrace, Poll, merged
 from objstore.rpc.client import Client, RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 
 __all__ = ["trace_nodes", "trace_through_main", "trace_workers"]
 

@@ -37,9 +37,9 @@ from objstore.replication.body_reader import BodyReader, PieceReader
 from objstore.replication.extent_copy import planned_copy
 from objstore.replication.upload import CopySource, transformed
 from objstore.replication.upload_margin import UploadMargin
-from objstore.service.ingest import Ingest
+from objstore.service.object_data.ingest import Ingest
+from objstore.service.object_data.reading import ObjectReader
 from objstore.service.ports import Buffer, Ids
-from objstore.service.reading import ObjectReader
 
 __all__ = ["BodyCompressor"]
 

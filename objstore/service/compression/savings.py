@@ -27,9 +27,9 @@ from objstore.model.limits import PARTS_MAX
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Part
 from objstore.model.stored_form import CompressionSetting
-from objstore.service.encryption import DataKeys
-from objstore.service.ingest import Ingest
-from objstore.service.reading import ObjectReader
+from objstore.service.object_data.encryption import DataKeys
+from objstore.service.object_data.ingest import Ingest
+from objstore.service.object_data.reading import ObjectReader
 
 __all__ = ["OBJECT_ERRORS", "Survey", "Surveyor", "is_eligible"]
 

@@ -20,7 +20,7 @@ from objstore.model.limits import MIB
 from objstore.model.names import BucketId, PartitionId, origin_of
 from objstore.model.objects import Extent
 from objstore.model.stored_form import CompressionSetting
-from objstore.service.compression_policy import CompressionPolicy
+from objstore.service.object_data.compression_policy import CompressionPolicy
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["UncompressedOrigins"]

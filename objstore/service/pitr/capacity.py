@@ -15,10 +15,10 @@ from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError, OperationAborted, QuotaExceeded
 from objstore.model.names import CanonicalId, DriveId
 from objstore.model.objects import BucketRecord, ObjectVersion, Quota, Scheme, Usage
-from objstore.s3.storage_class import REDUCED
-from objstore.service.account_quota import AccountQuotas
+from objstore.s3.objects.storage_class import REDUCED
 from objstore.service.pitr.records import Demand
-from objstore.service.quota import retention_note
+from objstore.service.quotas.account_quota import AccountQuotas
+from objstore.service.quotas.bucket_quota import retention_note
 from objstore.storage import Drive
 
 __all__ = ["RestoreCapacity"]

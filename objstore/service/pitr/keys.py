@@ -10,11 +10,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from objstore.metadata.catalog import Catalog
+from objstore.model.buckets.warehouse import is_reserved
 from objstore.model.charges import SourceAddress
 from objstore.model.errors import CorruptRecord, NoSuchVersion, PreconditionFailed
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.model.restore_window import RETIRED
-from objstore.model.warehouse import is_reserved
 from objstore.service.pitr.attributes import is_copy_of
 from objstore.service.pitr.history import KeyHistory, Listed
 from objstore.service.pitr.losses import LossCheck, key_failure

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import OperationAborted
 from objstore.model.instant import Clock
-from objstore.model.lifecycle import Lifecycle
-from objstore.model.lifecycle_actions import Action, KeyRules, rules_for
+from objstore.model.lifecycle.actions import Action, KeyRules, rules_for
+from objstore.model.lifecycle.rules import Lifecycle
 from objstore.model.names import NULL_VERSION, ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion, Versioning
 from objstore.service.pitr.attributes import has_same_content

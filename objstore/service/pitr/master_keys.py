@@ -9,7 +9,7 @@ from objstore.model.errors import KmsKeyNotFound
 from objstore.model.key_ids import key_name, names_default_key
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.configurations.encryption import ENCRYPTION
-from objstore.service.configurations import ConfigurationService
+from objstore.service.configurations.operations import ConfigurationService
 
 __all__ = ["MasterKeyCheck"]
 

@@ -10,20 +10,20 @@ from objstore.model.errors import AccessDenied
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.s3.access import Refusal, about, with_current
-from objstore.s3.auth_context import AuthorizationContext, FactAway, actions_of
-from objstore.s3.encryption import condition_headers
-from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.authorization.access import Refusal, about, with_current
+from objstore.s3.authorization.auth_context import AuthorizationContext, FactAway, actions_of
+from objstore.s3.objects.encryption import condition_headers
 from objstore.s3.request import RawRequest
-from objstore.s3.target import parse_target
-from objstore.service.attributes import attribute_headers
-from objstore.service.encryption import DataKeys
-from objstore.service.identities import Identities
-from objstore.service.permits import Permits
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
+from objstore.s3.routing.target import parse_target
+from objstore.service.access.identities import Identities
+from objstore.service.access.permits import Permits
+from objstore.service.object_data.encryption import DataKeys
 from objstore.service.pitr.history import Listed
 from objstore.service.pitr.records import Requester
 from objstore.service.ports import Call
 from objstore.service.snapshots.registry import view_of
+from objstore.service.writes.attributes import attribute_headers
 
 __all__ = ["RestorePermissions"]
 

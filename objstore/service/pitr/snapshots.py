@@ -12,11 +12,11 @@ from typing import Final, Self
 
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
+from objstore.model.buckets.snapshots import SnapshotRow, SnapshotState
 from objstore.model.errors import Corrupt, NoSuchSnapshot
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.model.restore_window import object_key_of
-from objstore.model.snapshots import SnapshotRow, SnapshotState
 from objstore.service.pitr.attributes import has_same_content
 from objstore.service.pitr.history import KeyHistory, Listed
 from objstore.service.pitr.records import RestoreRun

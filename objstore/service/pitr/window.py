@@ -28,7 +28,7 @@ from objstore.model.restore_window import (
 )
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
-from objstore.service.configurations import ConfigurationService
+from objstore.service.configurations.operations import ConfigurationService
 from objstore.service.pitr.history import HistoryScan
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry

@@ -51,14 +51,14 @@ from objstore.model.objects import (
 from objstore.model.restore_window import parse_totals
 from objstore.model.stored_form import Compression
 from objstore.policy.source_ip import VIA
-from objstore.service.copying import StoredSource
-from objstore.service.encryption import DataKeys, stored_checksum, stored_part
-from objstore.service.ingest import Ingest
-from objstore.service.linking import Linker, extents_of
-from objstore.service.listing import scan_uploads
+from objstore.service.object_data.encryption import DataKeys, stored_checksum, stored_part
+from objstore.service.object_data.ingest import Ingest
+from objstore.service.object_data.linking import Linker, extents_of
+from objstore.service.object_data.reading import ObjectReader
+from objstore.service.objects.copying import StoredSource
+from objstore.service.objects.listing import scan_uploads
 from objstore.service.pitr.records import RestoreRun
 from objstore.service.ports import Call, Ids
-from objstore.service.reading import ObjectReader
 from objstore.service.snapshots.registry import SnapshotRegistry
 from objstore.service.writes.path import WritePath
 from objstore.service.writes.validation import validate

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from objstore.metadata.catalog import Catalog
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.tasks import gather
+from objstore.runtime.tasks import gather
 
 __all__ = ["DiffPage", "Difference", "diff_page"]
 

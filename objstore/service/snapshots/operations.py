@@ -1,11 +1,11 @@
-"""The handlers of the S3 operations that create, list and delete snapshots (`objstore.s3.snapshots`)."""
+"""The handlers of the S3 operations that create, list and delete snapshots (`objstore.s3.extensions.snapshots`)."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
+from objstore.model.buckets.snapshots import Snapshot
 from objstore.model.objects import BucketRecord
-from objstore.model.snapshots import Snapshot
 from objstore.service.ports import Call
 from objstore.service.snapshots.registry import SnapshotRegistry
 

@@ -2,7 +2,7 @@
 
 A snapshot of a spread bucket is one consistent cut. Every partition first takes its cut and holds its writes, and none resumes
 before all have done so. A write that was acknowledged after a cut therefore ended after all cuts, and no later write is in the
-snapshot. A write that is held too long cancels the snapshot in its partition (`objstore.service.command_pipeline`).
+snapshot. A write that is held too long cancels the snapshot in its partition (`objstore.service.writes.command_pipeline`).
 
 A snapshot exists if it is ready in all partitions. One that is ready in any partition has been in all of them. If it is missing
 from one, it was cancelled or partly deleted, and `list` deletes the rest. No step depends on a clock.
@@ -29,6 +29,14 @@ from objstore.metadata.state_machine.commands import (
     DropSnapshot,
     SnapshotDropped,
 )
+from objstore.model.buckets.snapshots import (
+    IDS_PER_MS,
+    Snapshot,
+    SnapshotRow,
+    SnapshotState,
+    check_snapshot_name,
+    parse_snapshot_id,
+)
 from objstore.model.errors import (
     NoSuchSnapshot,
     ObjstoreError,
@@ -40,19 +48,11 @@ from objstore.model.errors import (
 from objstore.model.instant import Clock
 from objstore.model.names import PartitionId
 from objstore.model.objects import BucketRecord
-from objstore.model.snapshots import (
-    IDS_PER_MS,
-    Snapshot,
-    SnapshotRow,
-    SnapshotState,
-    check_snapshot_name,
-    parse_snapshot_id,
-)
-from objstore.service.command_pipeline import CommandPipeline, is_abandoned
-from objstore.service.ingest import is_rejection
+from objstore.runtime.tasks import shielded
+from objstore.service.object_data.ingest import is_rejection
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry, configuration_prefix
-from objstore.tasks import shielded
+from objstore.service.writes.command_pipeline import CommandPipeline, is_abandoned
 
 __all__ = ["SnapshotRegistry", "items_prefix", "view_of"]
 

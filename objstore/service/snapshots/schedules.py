@@ -14,11 +14,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from objstore.cluster.control.store import ControlStore, Item
+from objstore.model.buckets.snapshots import SCHEDULED_NAME, Snapshot
 from objstore.model.errors import InvalidArgument, OperationAborted
 from objstore.model.instant import MS_PER_DAY, MS_PER_SECOND, Instant
 from objstore.model.limits import SNAPSHOTS_MAX
 from objstore.model.objects import BucketRecord
-from objstore.model.snapshots import SCHEDULED_NAME, Snapshot
 from objstore.model.versioned import RecordCodec
 from objstore.service.registry import BucketRegistry
 from objstore.service.snapshots.registry import items_prefix

@@ -5,7 +5,7 @@ from __future__ import annotations
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.features import FROZEN_CLASSES
 from objstore.model.names import BucketId
-from objstore.service.lifecycle import LifecycleService
+from objstore.service.buckets.lifecycle import LifecycleService
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["keeps_snapshots"]

@@ -15,7 +15,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import CompleteUpload, MergeVersion
 from objstore.model.errors import BadRequestError, InvariantError, NoSuchVersion
 from objstore.model.instant import MS_PER_DAY, Instant
-from objstore.model.lifecycle import Lifecycle
+from objstore.model.lifecycle.rules import Lifecycle
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Origin, Provenance, Stamps
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
 from objstore.model.object_lock import LockConfiguration, ObjectLock, Retention
@@ -23,7 +23,7 @@ from objstore.model.objects import ObjectVersion, Versioning
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.object_lock import OBJECT_LOCK, has_object_lock
-from objstore.service.configurations import ConfigurationService
+from objstore.service.configurations.operations import ConfigurationService
 from objstore.service.ports import Call, Ids, ImpliedRequest
 from objstore.service.versions import key_text
 

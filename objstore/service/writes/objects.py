@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import MergeVersion, PutVersion, Written
-from objstore.model.checksum import Checksum, ChecksumAlgorithm
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm
 from objstore.model.errors import (
     BadDigest,
     CorruptRecord,
@@ -26,11 +26,11 @@ from objstore.model.objects import (
     with_provenance,
 )
 from objstore.s3.inputs import NewObject
-from objstore.service.attributes import resolve_attributes
-from objstore.service.encryption import DataKeys, stored_version
-from objstore.service.ingest import Ingest
+from objstore.service.object_data.encryption import DataKeys, stored_version
+from objstore.service.object_data.ingest import Ingest
 from objstore.service.ports import BodySource, Call, Ids
 from objstore.service.versions import key_text
+from objstore.service.writes.attributes import resolve_attributes
 from objstore.service.writes.path import WritePath
 
 __all__ = ["Merge", "ObjectWriter", "Replica", "judge_early"]

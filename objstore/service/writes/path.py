@@ -38,20 +38,20 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     UpdateAttributes,
 )
+from objstore.model.buckets.warehouse import is_reserved
 from objstore.model.errors import AccessDenied, QuotaExceeded, check
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import BucketId, ObjectKey
 from objstore.model.objects import BucketRecord
-from objstore.model.warehouse import is_reserved
+from objstore.runtime.tasks import wait_for_event
 from objstore.s3.configurations.object_lock import has_object_lock
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
-from objstore.service.account_quota import AccountQuotas
 from objstore.service.ports import Call, Permission
-from objstore.service.quota import explained
+from objstore.service.quotas.account_quota import AccountQuotas
+from objstore.service.quotas.bucket_quota import explained
 from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.validation import validate
-from objstore.tasks import wait_for_event
 
 __all__ = ["CLIENT_COMMANDS", "WritePath"]
 

@@ -14,9 +14,9 @@ from objstore.metadata.state_machine.commands import (
 from objstore.model.errors import HeaderSectionTooLarge, KeyTooLong
 from objstore.model.limits import HEADER_SECTION_BYTES_MAX, KEY_BYTES_MAX
 from objstore.model.objects import ObjectVersion, Upload
-from objstore.s3.arguments import invalid_argument
-from objstore.s3.metadata import check_user_metadata
-from objstore.s3.tagging import check_object_tags
+from objstore.s3.objects.metadata import check_user_metadata
+from objstore.s3.objects.tagging import check_object_tags
+from objstore.s3.syntax.arguments import invalid_argument
 
 __all__ = ["validate"]
 

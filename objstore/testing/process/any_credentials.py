@@ -12,10 +12,10 @@ import hmac
 import secrets
 from typing import Any, Final
 
-from objstore.iam.directory import Directory
+from objstore.iam.state.directory import Directory
 from objstore.policy.caller import Caller
 from objstore.s3.signature import keys, verify
-from objstore.service.identities import ROOT, Identities
+from objstore.service.access.identities import ROOT, Identities
 
 __all__ = ["ANY_SECRET", "accept_any_credentials"]
 

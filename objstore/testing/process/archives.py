@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 from objstore.model import errors
 from objstore.model.instant import MS_PER_DAY, Instant
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.s3.dates import http_date, iso_date
 from objstore.s3.errors import S3ErrorCode
-from objstore.s3.xml import Element, nested, tag
+from objstore.s3.syntax.dates import http_date, iso_date
+from objstore.s3.syntax.xml import Element, nested, tag
 
 __all__ = ["ERRORS", "Restore", "Restores"]
 

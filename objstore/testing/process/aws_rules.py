@@ -18,18 +18,18 @@ from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.startup import StartupError
 from objstore.policy.caller import Caller
-from objstore.s3 import storage_class
 from objstore.s3.encode import objects as object_encoders
 from objstore.s3.errors import ERROR_CODES
 from objstore.s3.inputs import CopySource, GetObjectInput
+from objstore.s3.objects import storage_class
 from objstore.s3.operation import Operation
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import S3Request
 from objstore.s3.signature import Anonymous, Authenticated
-from objstore.s3.xml import Element
+from objstore.s3.syntax.xml import Element
 from objstore.server.gateway import build
-from objstore.service.copying import CopySources
-from objstore.service.linked_copies import OpenedSource
+from objstore.service.objects.copying import CopySources
+from objstore.service.objects.linked_copies import OpenedSource
 from objstore.service.ports import Call
 from objstore.testing.endpoint import OWN_HEADER
 from objstore.testing.process import archives, regions

@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any
 
 from objstore.cli import main as product
-from objstore.clock import SystemClock
 from objstore.config.platforms import fit_platform
 from objstore.config.settings import Settings
-from objstore.drives.file_limit import connections_that_fit
-from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
+from objstore.drive_management.file_limit import connections_that_fit
 from objstore.observability.health import Readiness
 from objstore.observability.versions import versions
+from objstore.operating_system.clock import SystemClock
 from objstore.replication import isal
+from objstore.runtime.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
 from objstore.server.serve import run as run_node
 from objstore.testing.process.control import ControlHandler
 from objstore.testing.process.controlled_clock import ControlledClock

@@ -17,16 +17,16 @@ from objstore.config.addresses import host_names
 from objstore.config.settings import ListenSettings
 from objstore.model.errors import MethodNotAllowed, ObjstoreError
 from objstore.model.names import ObjectKey
+from objstore.runtime.tasks import wait_for_event
 from objstore.s3.errors import error_reply
 from objstore.s3.request import RawRequest
-from objstore.s3.resolve import resolve
+from objstore.s3.routing.resolve import resolve
+from objstore.s3.routing.target import parse_target
 from objstore.s3.signature import is_presigned, with_signed_headers
 from objstore.s3.signature.timestamps import parse_basic
-from objstore.s3.target import parse_target
 from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.node import Node
-from objstore.service.permits import Permits
-from objstore.tasks import wait_for_event
+from objstore.service.access.permits import Permits
 from objstore.testing.endpoint import OWN_HEADER
 from objstore.testing.process.controlled_clock import ControlledClock
 from objstore.testing.process.faults import FaultRules, RequestInfo, error_named

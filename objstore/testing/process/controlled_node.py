@@ -14,14 +14,14 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from objstore import machine
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
+from objstore.operating_system import machine
+from objstore.runtime.tasks import background
 from objstore.server.node import Node, open_node
 from objstore.storage.layout import is_own_name
-from objstore.tasks import background
 from objstore.testing.endpoint import SETUP_NAME
 from objstore.testing.process.controlled_app import ControlledApp, ControlledConsole
 from objstore.testing.process.controlled_clock import ControlledClock

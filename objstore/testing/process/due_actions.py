@@ -6,9 +6,9 @@ import asyncio
 from time import monotonic
 from typing import Final
 
-from objstore.jobs.idle_uploads import IdleUploadJob
 from objstore.jobs.job import JobState
-from objstore.jobs.lifecycle import LifecycleJob
+from objstore.jobs.lifecycle.due_actions import LifecycleJob
+from objstore.jobs.lifecycle.idle_uploads import IdleUploadJob
 from objstore.model.instant import Instant
 from objstore.server.node import Node
 from objstore.testing.process.controlled_clock import ControlledClock

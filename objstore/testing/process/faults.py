@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import ERROR_CODES
 from objstore.s3.operation import Scope
-from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
 
 __all__ = ["ANY_OPERATION", "FaultRule", "FaultRules", "RequestInfo", "error_named"]
 

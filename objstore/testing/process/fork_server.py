@@ -17,7 +17,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["WIRE_INTEGER", "ForkServer", "is_same_user"]
 

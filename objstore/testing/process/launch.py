@@ -27,7 +27,7 @@ def main() -> None:
     sys.path.sort(key=lambda entry: entry in shell_path.split(os.pathsep))
     _speed_up_imports()
     _import_own_package()
-    from objstore import machine  # noqa: PLC0415 - needs the package that was just imported
+    from objstore.operating_system import machine  # noqa: PLC0415 - needs the package that was just imported
     from objstore.testing.process.owner_link import OwnerLink  # noqa: PLC0415 - see above
 
     machine.set_signal_mask(())  # The mask is inherited from the owner's thread.

@@ -17,8 +17,8 @@ from objstore.model.errors import InvalidAccessKeyId
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.policy.caller import Caller
-from objstore.s3.acl import CANNED
-from objstore.service.identities import Identities
+from objstore.s3.authorization.acl import CANNED
+from objstore.service.access.identities import Identities
 
 __all__ = ["lenient_settings", "relax_limits"]
 

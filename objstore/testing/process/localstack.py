@@ -13,7 +13,7 @@ from objstore import __version__
 from objstore.config.addresses import host_names
 from objstore.config.settings import ListenSettings
 from objstore.model.names import BucketName
-from objstore.s3 import hosts
+from objstore.s3.routing import hosts
 
 if TYPE_CHECKING:
     from objstore.api.body import Receive

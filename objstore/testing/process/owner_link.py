@@ -15,7 +15,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Self
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["OwnerLink"]
 

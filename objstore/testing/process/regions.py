@@ -12,7 +12,7 @@ from objstore.s3.inputs import CreateBucketInput
 from objstore.s3.request import S3Request
 from objstore.s3.signature import Anonymous, Authenticated
 from objstore.s3.signature.scope import QUERY_BLAME
-from objstore.service.buckets import ACCOUNT_REGIONAL_NAME, aws_region
+from objstore.service.buckets.operations import ACCOUNT_REGIONAL_NAME, aws_region
 
 __all__ = ["ERRORS", "IN_ANY_REGION", "check_new_bucket", "signed_region", "wrong_region"]
 

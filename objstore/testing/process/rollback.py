@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from objstore.jobs.pitr import RestoreJob, RestoreParts
+from objstore.jobs.buckets.pitr import RestoreJob, RestoreParts
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey

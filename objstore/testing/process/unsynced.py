@@ -10,7 +10,7 @@ import os
 
 import apsw
 
-from objstore.machine import syncs
+from objstore.operating_system.machine import syncs
 
 __all__ = ["is_unsynced", "stop_syncing"]
 

@@ -14,7 +14,7 @@ from objstore.metadata import partitioning
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.store import ReplicaStore
-from objstore.metadata.replicas.transport import LocalTransport
+from objstore.metadata.replicas.transfer.transport import LocalTransport
 from objstore.model.names import PartitionId
 
 __all__ = ["ReplicaGroup", "open_group"]

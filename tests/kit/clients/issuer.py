@@ -14,8 +14,8 @@ from urllib.parse import parse_qsl, quote_plus, urlencode, urlsplit
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from objstore.clock import SystemClock
 from objstore.model.instant import Clock
+from objstore.operating_system.clock import SystemClock
 from tests.kit.clients.tokens import sign
 
 __all__ = ["HOUR_S", "Issuer", "public_jwk", "running_issuer"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
-from objstore.s3.merge import ETAG_HEADER, MTIME_HEADER, VERSION_ID_HEADER
+from objstore.s3.objects.merge import ETAG_HEADER, MTIME_HEADER, VERSION_ID_HEADER
 from objstore.testing import S3Server
 
 __all__ = ["PLANTED", "forge", "plant_differences", "write_originals"]

@@ -12,11 +12,11 @@ from tests.kit.control_simulation.seams import Seams
 __all__ = ["install_caches"]
 
 _PURE: Final = (
-    "objstore.cluster.etcd.server_pool.parse_endpoint",
-    "objstore.cluster.etcd.messages.decode_reply",
-    "objstore.cluster.etcd.versions.check_server_version",
+    "objstore.etcd.client.server_pool.parse_endpoint",
+    "objstore.etcd.client.messages.decode_reply",
+    "objstore.etcd.client.versions.check_server_version",
     "objstore.cluster.nodes.decode_node",
-    "objstore.membership.control.removal.node_address",
+    "objstore.etcd.removal.node_address",
 )
 
 

@@ -21,8 +21,8 @@ from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.control_address import KEY_PREFIX
 from objstore.config.settings import build_settings
-from objstore.drives.control_mirror import mirror_in
-from objstore.membership.control.directory import mirror_file
+from objstore.drive_management.startup.control_mirror import mirror_in
+from objstore.etcd.mirror.directory import mirror_file
 from objstore.model.errors import ObjstoreError
 from objstore.model.startup import StartupError
 from objstore.replication.goals import TWO_NODES

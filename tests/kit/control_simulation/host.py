@@ -18,27 +18,27 @@ from typing import NamedTuple
 import apsw
 import structlog
 
-from objstore.clock import SystemClock
 from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.peers.peers import Peers
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.settings import Settings
-from objstore.drives.directories import DataDirectories
-from objstore.membership.control.etcd_members import EtcdMembersJob
-from objstore.membership.control.serving_leases import ServingLeases
-from objstore.membership.control.store import ClusterControl
-from objstore.membership.health.diagnosis import Diagnosis
-from objstore.membership.nodes.mark_out import MarkOutJob
+from objstore.drive_management.directories import DataDirectories
+from objstore.etcd.cluster_control import ClusterControl
+from objstore.etcd.member_selection import EtcdMembersJob
+from objstore.etcd.mirror.serving_leases import ServingLeases
+from objstore.health.diagnosis import Diagnosis
 from objstore.model.errors import ObjstoreError
+from objstore.node_management.changes.mark_out import MarkOutJob
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
+from objstore.operating_system.clock import SystemClock
 from objstore.replication.data_rings import open_rings
+from objstore.runtime.tasks import SUPERVISOR
 from objstore.server.backends.cluster import open_control_plane
 from objstore.server.request_path import Process
 from objstore.storage.node_mark import read_node
-from objstore.tasks import SUPERVISOR
 from tests.kit.control_simulation.etcd import EtcdModel, Server
 from tests.kit.control_simulation.loop import PROCESS, SimulatedProcess
 

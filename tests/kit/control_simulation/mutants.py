@@ -9,8 +9,8 @@ from typing import Any, Final, NamedTuple
 
 __all__ = ["MUTANTS", "mutate"]
 
-_CONTROL: Final = "objstore.membership.control."
-_PROGRESS: Final = "objstore.membership.nodes.progress.ChangeProgress."
+_CONTROL: Final = "objstore.etcd."
+_PROGRESS: Final = "objstore.node_management.changes.progress.ChangeProgress."
 _REQUIRE_SAFE: Final = "objstore.replication.publishing.require_safe"
 _LIFE: Final = "tests.kit.control_simulation.life"
 
@@ -111,7 +111,7 @@ MUTANTS: Final = {
         module="tests.sim.temporary_mirror",
     ),
     "conditional-write-is-repeated": Mutant(
-        "objstore.cluster.control.etcd_mirror.EtcdMirror._call",
+        "objstore.etcd.mirror.etcd_mirror.EtcdMirror._call",
         "call.names_revision",
         "False",
         seed=3,
@@ -133,7 +133,7 @@ MUTANTS: Final = {
         module=_LIFE,
         also=(
             Edit(
-                "objstore.membership.local.drives.record_address",
+                "objstore.node_management.local.drives.record_address",
                 "await holds_data(control, node)",
                 "False",
             ),
@@ -166,7 +166,7 @@ MUTANTS: Final = {
         module=_LIFE,
     ),
     "converted-node-is-forgotten-before-it-registers": Mutant(
-        "objstore.membership.nodes.member_watch.MemberWatch._are_founders_recorded",
+        "objstore.node_management.changes.member_watch.MemberWatch._are_founders_recorded",
         "not record.address",
         "False",
         seed=301791,
@@ -206,7 +206,7 @@ MUTANTS: Final = {
         module=_LIFE,
     ),
     "running-node-is-removed-before-its-drain-ends": Mutant(
-        "objstore.membership.nodes.changes.RingChanges._require_removable",
+        "objstore.node_management.changes.requests.RingChanges._require_removable",
         "await self._require_drained(node)",
         "pass",
         seed=29,
@@ -222,7 +222,7 @@ MUTANTS: Final = {
         module=_LIFE,
     ),
     "online-voters-are-removed-first": Mutant(
-        "objstore.metadata.replicas.plan.next_change",
+        "objstore.metadata.replicas.leadership.plan.next_change",
         "if voter in offline",
         "if False",
         seed=90,

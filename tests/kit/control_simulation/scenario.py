@@ -14,11 +14,11 @@ from typing import Any, Final
 
 import apsw
 
-from objstore.cluster.etcd.member_files import read_fence
-from objstore.drives.control_mirror import mirror_in
-from objstore.membership.control.location import ETCD_FOLDER, has_member
-from objstore.membership.recovery.command import RECOVER_CLUSTER, RecoverCommand
+from objstore.drive_management.startup.control_mirror import mirror_in
+from objstore.etcd.member.files import read_fence
+from objstore.etcd.mirror.location import ETCD_FOLDER, has_member
 from objstore.model.errors import ObjstoreError
+from objstore.node_management.recovery.command import RECOVER_CLUSTER, RecoverCommand
 from tests.kit.control_simulation.cluster import OUT_AFTER_S, Cluster, Violation
 from tests.kit.control_simulation.etcd import EtcdModel
 from tests.kit.control_simulation.host import Host, swap

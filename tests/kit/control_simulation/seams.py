@@ -13,13 +13,15 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
 
-from objstore import machine
-from objstore.cluster.etcd import etcd_process, exit_diagnosis, member_ports, program
 from objstore.cluster.peers import bulk_pool, credentials, dial, listener
-from objstore.machine import ThreadPool
-from objstore.membership.joining.peer_address import bind_peer_address
+from objstore.etcd.member import exit_diagnosis, program
+from objstore.etcd.member import ports as member_ports
+from objstore.etcd.member import process as etcd_process
+from objstore.node_management.joining.peer_address import bind_peer_address
+from objstore.operating_system import machine
+from objstore.operating_system.machine import ThreadPool
 from objstore.outbound.http import HttpConnection
-from objstore.threads import Threads
+from objstore.runtime.threads import Threads
 from tests.kit.control_simulation import etcd_api, network
 from tests.kit.control_simulation.etcd import EtcdModel
 from tests.kit.machines.tuning import tune
@@ -35,7 +37,7 @@ _SMALL: Final = {
     "objstore.storage.layout._FAN_OUT": ["00"],
     "objstore.cluster.folder_io._THREADS": None,
     "objstore.cluster.control.writer.BALLAST_BYTES": 0,
-    "objstore.cluster.etcd.local_member.hold_ballast": lambda _directory: None,
+    "objstore.etcd.member.local_member.hold_ballast": lambda _directory: None,
 }
 
 

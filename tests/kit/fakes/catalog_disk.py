@@ -12,7 +12,7 @@ from threading import Lock
 import apsw
 import pytest
 
-from objstore import machine
+from objstore.operating_system import machine
 
 SEEK_MS = 1000 / 150
 BYTES_PER_MS = 180_000

@@ -15,7 +15,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Self
 
-from objstore.clock import SystemClock
 from objstore.cluster.control.keys import ROOT_KEYS_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import Item
@@ -24,17 +23,18 @@ from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import new_secret
-from objstore.drives.cluster_drives import DIRECTORIES
-from objstore.drives.published import PublishedDirectory
+from objstore.drive_management.cluster_drives import DIRECTORIES
+from objstore.drive_management.published import PublishedDirectory
+from objstore.etcd.recovery.backup import encode_saved
+from objstore.etcd.recovery.rebuild import EXPORT, Piece
 from objstore.integrity.store_reader import read_layout
-from objstore.membership.control.backup import encode_saved
-from objstore.membership.control.rebuild import EXPORT, Piece
-from objstore.membership.joining.root_keys import seal_keys_of
 from objstore.metadata.nodes.export import EXPORT_PARTITION, PartitionExport
 from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.model.errors import NotLeader
 from objstore.model.instant import Instant
+from objstore.node_management.joining.root_keys import seal_keys_of
+from objstore.operating_system.clock import SystemClock
 from objstore.replication.drive_service import DriveService
 from objstore.storage.layout import read_identity
 from objstore.storage.shard_directory import ShardDirectory

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from objstore import machine
-from objstore.machine import page_cache
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.shared_reader import ACCESS, Borrower
+from objstore.operating_system import machine
+from objstore.operating_system.machine import page_cache
 from objstore.sqlite import cached_reads
 
 __all__ = ["ColdCache"]

@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import ControlSource
+from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 
 __all__ = ["following"]
 

@@ -21,12 +21,12 @@ from objstore.metadata.state_machine.records import (
     VersionRow,
 )
 from objstore.metadata.state_machine.state import BucketPartition
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
+from objstore.model.buckets.snapshots import SnapshotEntry, SnapshotRow
 from objstore.model.errors import check
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, ExtentBody, Upload
-from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 
 __all__ = ["MemoryState"]
 

@@ -10,15 +10,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import CLUSTER_KEY, Change
 from objstore.cluster.nodes import STORAGE, NodeRecord
 from objstore.cluster.peers.peer import BEAT, Beat
-from objstore.membership.control.repair import ControlRepair
-from objstore.membership.control.serving_leases import ServingLeases
-from objstore.membership.control.store import ControlHealth
-from objstore.membership.control.sync import PeerSync
+from objstore.etcd.cluster_control import ControlHealth
+from objstore.etcd.mirror.etcd_mirror import EtcdMirror
+from objstore.etcd.mirror.repair import ControlRepair
+from objstore.etcd.mirror.serving_leases import ServingLeases
+from objstore.etcd.mirror.sync import PeerSync
 from objstore.model.errors import Unavailable
 from objstore.model.features import SUPPORTED_LEVEL
 from objstore.model.instant import Instant
@@ -26,7 +26,7 @@ from objstore.model.names import NodeId
 from objstore.observability.health import Readiness
 from objstore.rpc.client import Buffer
 from objstore.rpc.router import Router
-from objstore.tasks import Changes, background, gather
+from objstore.runtime.tasks import Changes, background, gather
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 from tests.kit.fakes.router_client import RouterClient
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 
 from objstore.cluster.control.store import ControlStore
-from objstore.iam.records import ENTITIES, AccessKey, Entity, Kind, account_named, item_key
-from objstore.iam.sealing import Sealer
+from objstore.iam.state.records import ENTITIES, AccessKey, Entity, Kind, account_named, item_key
+from objstore.iam.state.sealing import Sealer
 from objstore.model.instant import Instant
 
 __all__ = ["add_user", "secret_of"]

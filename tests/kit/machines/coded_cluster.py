@@ -35,10 +35,10 @@ _SIZES: Final = (100, 40 * KIB, 300 * KIB, MIB + 1, 12 * MIB + 7)
 """Inline, copies, one shard per node, one block, and several blocks."""
 _PARTS: Final = (5 * MIB, 200 * KIB)
 _TUNED: Final = BUSY_MACHINE | {
-    "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
-    "objstore.jobs.gc._IDLE_S": 0.5,
-    "objstore.jobs.rebalance._IDLE_S": 0.5,
-    "objstore.jobs.repair._IDLE_S": 0.5,
+    "objstore.etcd.member.local_member.RETRY_MAX_S": 1.0,
+    "objstore.jobs.cleanup.gc._IDLE_S": 0.5,
+    "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
+    "objstore.jobs.healing.repair._IDLE_S": 0.5,
     **with_timeouts(fallback_s=2.0),
 }
 

@@ -40,10 +40,10 @@ _TUNED: Final = {
     **few_partitions(8),
     **FEW_FOLDERS,
     **BUSY_MACHINE,
-    "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
-    "objstore.jobs.rebalance._IDLE_S": 0.5,
-    "objstore.jobs.repair._IDLE_S": 0.5,
-    "objstore.membership.control.etcd_members._LOOK_S": 1.0,
+    "objstore.etcd.member.local_member.RETRY_MAX_S": 1.0,
+    "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
+    "objstore.jobs.healing.repair._IDLE_S": 0.5,
+    "objstore.etcd.member_selection._LOOK_S": 1.0,
     **with_timeouts(demote_s=3.0, fallback_s=2.0),
 }
 Promise = dict[str, Any] | None

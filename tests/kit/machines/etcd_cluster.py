@@ -14,17 +14,17 @@ from ssl import SSLContext
 from typing import Any, Final, NamedTuple
 
 from objstore.cli.cluster.connection import call_node
-from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.initial_members import NodeAddress
-from objstore.cluster.etcd.membership import list_members, quorum_read
-from objstore.cluster.etcd.messages import MemberInfo
-from objstore.cluster.etcd.server_pool import EtcdSettings
-from objstore.cluster.etcd.version_check import minor_of, running_versions
 from objstore.cluster.peers.credentials import etcd_client_context
 from objstore.config.cluster_secret import read_secret_file
-from objstore.membership.control.etcd_node import PART
-from objstore.membership.control.removal import node_address
-from objstore.membership.health.diagnosis import PROBLEMS
+from objstore.config.control_address import EtcdSettings
+from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.membership import list_members, quorum_read
+from objstore.etcd.client.messages import MemberInfo
+from objstore.etcd.initial_members import NodeAddress
+from objstore.etcd.member.version_check import minor_of, running_versions
+from objstore.etcd.node_role import PART
+from objstore.etcd.removal import node_address
+from objstore.health.diagnosis import PROBLEMS
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
 from objstore.rpc.method import Method

@@ -9,7 +9,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
 
-from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.etcd.client.store import EtcdControlStore
 from objstore.model.errors import Unavailable
 from tests.kit.machines.etcd_process import EtcdProcess
 from tests.kit.machines.ports import reserved_ports

@@ -12,19 +12,19 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
-from objstore.cluster.etcd.etcd_process import MemberCredentials
-from objstore.cluster.etcd.initial_members import (
+from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
+from objstore.cluster.peers.secret import new_secret
+from objstore.config.control_address import EtcdSettings
+from objstore.etcd.initial_members import (
     MemberReport,
     NodeAddress,
     first_members,
     initial_cluster_option,
 )
-from objstore.cluster.etcd.local_member import LocalMember
-from objstore.cluster.etcd.member_ports import MemberPorts
-from objstore.cluster.etcd.program import EtcdProgram
-from objstore.cluster.etcd.server_pool import EtcdSettings
-from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
-from objstore.cluster.peers.secret import new_secret
+from objstore.etcd.member.local_member import LocalMember
+from objstore.etcd.member.ports import MemberPorts
+from objstore.etcd.member.process import MemberCredentials
+from objstore.etcd.member.program import EtcdProgram
 from tests.kit.machines.ports import reserved_ports
 
 __all__ = ["NODE_PORTS", "EtcdNodes"]

@@ -19,7 +19,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
-from objstore.cluster.etcd.versions import check_server_version
+from objstore.etcd.client.versions import check_server_version
 from objstore.model.errors import ControlStoreUnfit, check
 from objstore.testing.ports import free_port
 from tests.kit.machines.signals import pause

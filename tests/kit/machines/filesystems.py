@@ -17,7 +17,8 @@ __all__ = ["add_system_entries", "imitated", "mounted"]
 
 _IMITATION = """
 import errno, fcntl, os, pathlib
-from objstore.machine import filesystems, mounts
+from objstore.operating_system.machine import filesystems
+from objstore.operating_system.machine import mounts
 
 def is_inside(fd):
     return os.readlink(f"/proc/self/fd/{fd}").startswith(TOP)

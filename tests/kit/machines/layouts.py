@@ -34,14 +34,14 @@ def few_partitions(count: int) -> dict[str, Any]:
     return {
         "objstore.metadata.partitioning.PARTITIONS_COUNT": count,
         "objstore.server.gateway.services.CLUSTER_SPREAD": count,
-        "objstore.drives.local_catalog.METADATA_PARTITIONS": count,
+        "objstore.drive_management.local_catalog.METADATA_PARTITIONS": count,
         "objstore.cluster.ring_builder.METADATA_PARTITIONS": count,
-        "objstore.membership.health.voter_survey.METADATA_PARTITIONS": count,
-        "objstore.integrity.backup.one_copy.ALL_PARTITIONS": [*range(count)],
+        "objstore.health.voter_survey.METADATA_PARTITIONS": count,
+        "objstore.backup.creating.one_copy.ALL_PARTITIONS": [*range(count)],
         "objstore.integrity.scrub.replacement._PARTITIONS": [*range(count)],
         "objstore.replication.data_rings.DATA_PARTITIONS": 64,
         "objstore.replication.layouts.DATA_PARTITIONS": 64,
-        "objstore.integrity.backup.control_export.DATA_PARTITIONS": 64,
+        "objstore.backup.catalog.control_export.DATA_PARTITIONS": 64,
     }
 
 
@@ -51,7 +51,7 @@ FEW_FOLDERS = {
     "objstore.storage.format.DIRECTORIES_COUNT": FOLDERS,
     "objstore.storage.layout._FAN_OUT": [f"{number:02x}" for number in range(FOLDERS)],
 }
-_FREQUENT_CHECKS = with_timeouts(drive_poll_s=0.1) | {"objstore.jobs.rebuild._IDLE_S": 0.2}
+_FREQUENT_CHECKS = with_timeouts(drive_poll_s=0.1) | {"objstore.jobs.healing.rebuild._IDLE_S": 0.2}
 
 SPREAD = few_partitions(CLUSTER_SPREAD) | FEW_FOLDERS
 TINY = few_partitions(PARTITIONS) | FEW_FOLDERS

@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import msgpack
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
-from objstore.iam.records import ENTITIES, POLICIES
+from objstore.iam.state.records import ENTITIES, POLICIES
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.testing import S3Server

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from objstore import machine
+from objstore.operating_system import machine
 
 __all__ = ["is_running"]
 

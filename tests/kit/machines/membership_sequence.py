@@ -27,9 +27,9 @@ from typing import Any, Final
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from objstore.cluster.etcd.initial_members import MEMBER_OFFSET
-from objstore.membership.health.redundancy import SAFETY
-from objstore.membership.nodes.changes import CHANGE, ChangeRequest
+from objstore.etcd.initial_members import MEMBER_OFFSET
+from objstore.health.redundancy import SAFETY
+from objstore.node_management.changes.requests import CHANGE, ChangeRequest
 from tests.kit.clients.steady_client import SteadyClient
 from tests.kit.machines.etcd_cluster import EtcdCluster, Members
 from tests.kit.machines.membership_plans import NEWEST, OLDEST, Plan

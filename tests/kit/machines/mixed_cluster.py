@@ -33,7 +33,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 
-from objstore.machine.mounts import read_mounts
+from objstore.operating_system.machine.mounts import read_mounts
 from objstore.testing.forks import ServerProcess
 from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.cluster_slots import cluster_slot

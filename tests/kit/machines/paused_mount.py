@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from objstore.machine.mounts import read_mounts
+from objstore.operating_system.machine.mounts import read_mounts
 from tests.kit.waiting import wait_until
 from tests.needs import require
 

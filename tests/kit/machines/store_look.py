@@ -156,8 +156,8 @@ def main() -> None:
 
 
 async def _look(question: Question, seen: Seen) -> None:
-    from objstore.clock import SystemClock
     from objstore.config import settings as tree
+    from objstore.operating_system.clock import SystemClock
     from objstore.server.node import open_node
 
     settings = tree.Settings(
@@ -231,7 +231,7 @@ def _look_inside(directories: Sequence[Path], seen: Seen) -> None:
     import apsw
 
     from objstore.integrity.store_check import check_store
-    from objstore.metadata.replicas.comparison import Agreement
+    from objstore.metadata.replicas.inspection.comparison import Agreement
     from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 
     check = check_store(directories)

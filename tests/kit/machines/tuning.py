@@ -18,7 +18,7 @@ from types import ModuleType
 from typing import Any, Final
 
 import objstore
-from objstore import timeouts
+from objstore.runtime import timeouts
 
 __all__ = ["BUSY_MACHINE", "TUNED", "import_product", "index_modules", "tune", "with_timeouts"]
 

@@ -14,9 +14,9 @@ from typing import Any
 import uvloop
 
 import objstore
-from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.peers.bulk_pool import BulkPool
-from objstore.metadata.replicas.transaction import Transaction
+from objstore.etcd.client.client import EtcdClient
+from objstore.metadata.replicas.writer.transaction import Transaction
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.frames import Request
 from objstore.storage.new_files import NewFiles

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Self
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.testing.forks import ServerProcess
 from objstore.testing.server import S3Server, ServerFailed
 from tests.kit.clients.processes import ONE_PROCESS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize
 
-from objstore.model.warehouse import ICEBERG_CATALOG_KEY
+from objstore.model.buckets.warehouse import ICEBERG_CATALOG_KEY
 from tests.model.invariants import SAME_RULES, require
 from tests.model.machine import Machine, actors, deletes, sizes, step, uploads
 from tests.model.reference import Objection

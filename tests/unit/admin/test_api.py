@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from objstore.admin.iam import flattened
+from objstore.admin.access.iam import flattened
 from objstore.admin.openapi import describe
 from objstore.admin.operation import Operation
 

@@ -9,7 +9,7 @@ import pytest
 from objstore.admin.errors import ConsoleError
 from objstore.admin.permissions import may, menu_of, require
 from objstore.admin.principal import AdminPrincipal
-from objstore.iam.records import account_named
+from objstore.iam.state.records import account_named
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId
 from objstore.model.objects import Identity

@@ -7,7 +7,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from objstore.admin.shares import presigned_url
+from objstore.admin.access.shares import presigned_url
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.testing.raw_client import RawCall, RawClient

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from objstore.api.body import RequestBody
-from objstore.s3.checksums import BodyExpectations
+from objstore.s3.objects.checksums import BodyExpectations
 
 
 @pytest.fixture(scope="session")

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from objstore.api.app import NodeApp
-from objstore.s3.hosts import HostNames
+from objstore.s3.routing.hosts import HostNames
 
 
 def answered_by(raw_path, kind="http", host=b"127.0.0.1:9000", method="POST", **more):

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.digests import DigestSet
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.digests import DigestSet
 from objstore.model.errors import (
     BadDigest,
     ClientDisconnected,

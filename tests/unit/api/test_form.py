@@ -16,7 +16,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.s3.request import Query, RawRequest, S3Request
 from objstore.s3.signature import Anonymous, Authenticator, SigningKeyCache
-from objstore.service.identities import Identities
+from objstore.service.access.identities import Identities
 
 KEY = b'--x\r\nContent-Disposition: form-data; name="key"\r\n\r\nk\r\n'
 FILE = b'--x\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\n'

@@ -15,16 +15,16 @@ from objstore.api.pipeline import Pipeline
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.stores import CatalogStore
-from objstore.model.cors import CorsRule
+from objstore.model.buckets.cors import CorsRule
 from objstore.model.errors import InvariantError, QuorumNotReached, StorageFull
 from objstore.model.instant import Instant
-from objstore.s3 import xml
 from objstore.s3.cors import Grant
 from objstore.s3.outputs import EmptyOutput
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
+from objstore.s3.syntax import xml
 from objstore.scheduling.memory import MemoryBudget
 from objstore.scheduling.ticket import Scheduler
-from objstore.service.identities import Identities, UserEntry
+from objstore.service.access.identities import Identities, UserEntry
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.testing.raw_client import RawCall, RawClient, shifted

@@ -6,7 +6,7 @@ import pytest
 
 from objstore.bucket_replication.failures import forget_failure, note_failure
 from objstore.bucket_replication.part_layout import Span, equal_spans, is_portable
-from objstore.model.bucket_replication import Progress
+from objstore.model.buckets.replication import Progress
 from objstore.model.limits import GIB, MIB, PARTS_MAX
 
 

@@ -24,14 +24,14 @@ from objstore.cluster.nodes import STORAGE, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import BALANCED_RING
 from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
-from objstore.membership.health.fault_tolerance import Survey, ToleranceHandler
+from objstore.health.fault_tolerance import Survey, ToleranceHandler
 from objstore.model.errors import InvalidArgument
 from objstore.model.features import SUPPORTED_LEVEL
 from objstore.placement import ONE_ZONE
 from objstore.replication.data_rings import open_rings, read_rings
 from objstore.replication.goals import founding_item
 from objstore.replication.protection import protection_of
-from tests.unit.membership.test_redundancy import Room
+from tests.unit.health.test_redundancy import Room
 
 EXTENDED = [pytest.mark.system, pytest.mark.extended]
 

@@ -7,9 +7,9 @@ import json
 import pytest
 
 from objstore.cli.admin.lifecycle_file import read_rule_file
-from objstore.model.lifecycle import Expiration, Filter, FilterForm, Rule, Transition
-from objstore.s3 import xml
+from objstore.model.lifecycle.rules import Expiration, Filter, FilterForm, Rule, Transition
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
+from objstore.s3.syntax import xml
 
 FILTER = Filter(FilterForm.AND, "é & co/", (("a", "1"),))
 EXPECTED = (

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.cluster.etcd.server_pool import EtcdTls
-from objstore.config.control_address import parse_control
+from objstore.config.control_address import EtcdTls, parse_control
 
 
 def test_an_etcd_is_named_with_all_that_it_takes(tmp_path):

@@ -13,7 +13,7 @@ from objstore.config.minio.openid import openid_settings
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.sources import load_settings
 from objstore.iam.claims import Claims, minio_claims, names_in
-from objstore.iam.issuer_keys import may_ask
+from objstore.iam.oidc.issuer_keys import may_ask
 from objstore.model.startup import StartupError
 
 URL = "http://keycloak:8080/realms/a/.well-known/openid-configuration"

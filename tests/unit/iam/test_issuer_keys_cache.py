@@ -7,7 +7,7 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from objstore.iam.issuer_keys import IdpCommunicationError, IssuerKeys
+from objstore.iam.oidc.issuer_keys import IdpCommunicationError, IssuerKeys
 from objstore.model.instant import Instant
 from tests.kit.clients.tokens import sign
 

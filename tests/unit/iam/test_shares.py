@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from objstore.iam.records import SHARES, AccessKey, Share
+from objstore.iam.state.records import SHARES, AccessKey, Share
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 

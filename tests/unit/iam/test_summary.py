@@ -7,7 +7,7 @@ import anyio
 from objstore.iam.actions import account_summary
 from objstore.iam.call import IamCall
 from objstore.iam.parameters import Parameters
-from objstore.iam.records import Kind, account_id_of
+from objstore.iam.state.records import Kind, account_id_of
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Identity

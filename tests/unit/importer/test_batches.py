@@ -7,11 +7,11 @@ import asyncio
 import msgspec
 import pytest
 
-from objstore.clock import SystemClock
 from objstore.importer.transfer import MergeBatcher
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint
-from objstore.s3.merge_batch import EntryKind, MergeEntry, MergeOutcome
+from objstore.s3.objects.merge_batch import EntryKind, MergeEntry, MergeOutcome
 
 ACCEPTED = msgspec.msgpack.encode([MergeOutcome()])
 NOT_UTF8 = b"\x91\x92\xcc\xc8\xa1\xff"

@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from objstore.clock import SystemClock
 from objstore.importer import transfer
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from tests.kit.clients.importing import bucket_state, put_parts
 

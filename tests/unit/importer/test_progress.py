@@ -9,7 +9,7 @@ import pytest
 
 from objstore.cli import importing
 from objstore.importer.run import _Importer
-from objstore.model.import_progress import ImportProgress
+from objstore.model.reports.import_progress import ImportProgress
 from tests.kit.waiting import until
 
 

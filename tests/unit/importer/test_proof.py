@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from tests.kit.clients.bucket_replication import new_bucket, replicate, rule, set_target
 from tests.kit.clients.importing import bucket_state, put_parts

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from objstore.integrity.store_check import CheckedDirectory, StoreCheck
-from objstore.metadata.replicas.comparison import Agreement
+from objstore.metadata.replicas.inspection.comparison import Agreement
 
 
 @pytest.mark.parametrize(

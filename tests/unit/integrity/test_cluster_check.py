@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
-from objstore.drives.published import PublishedDirectory
+from objstore.drive_management.published import PublishedDirectory
 from objstore.integrity.cluster_check import CheckRequest, ClusterCheck
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import DriveUnavailable, ShardMissing

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from objstore.jobs.gauges import DriveGauges
+from objstore.jobs.monitoring.gauges import DriveGauges
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import DriveId
 from objstore.storage.drive import DriveUsage

@@ -11,8 +11,8 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from objstore.jobs.healing.repair import Repairer
 from objstore.jobs.job import JobState
-from objstore.jobs.repair import Repairer
 from objstore.model.errors import DriveUnavailable, QuorumNotReached, StorageFull
 from objstore.model.limits import GIB, KIB, MIB
 from objstore.model.objects import MARK, REDUCED_MARK, Extent, Scheme
@@ -26,7 +26,7 @@ from objstore.replication.locations import located
 from objstore.replication.scheme import schemes_of
 from objstore.replication.store import DataStore
 from objstore.replication.upload_margin import MarginReached, UploadMargin
-from objstore.s3.storage_class import REDUCED
+from objstore.s3.objects.storage_class import REDUCED
 from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.faulty_drive import Fail, Fault, FaultyDrive, Stall

@@ -9,10 +9,12 @@ import anyio.lowlevel
 import msgspec
 import pytest
 
-from objstore.jobs import gc, queue_scan, repair
-from objstore.jobs.gc import GarbageCollector, TrashPurger
+from objstore.jobs import queue_scan
+from objstore.jobs.cleanup import gc
+from objstore.jobs.cleanup.gc import GarbageCollector, TrashPurger
+from objstore.jobs.healing import repair
+from objstore.jobs.healing.repair import Repairer
 from objstore.jobs.job import Job, JobState
-from objstore.jobs.repair import Repairer
 from objstore.metadata.state_machine.commands import ForgetGarbage
 from objstore.model.errors import CorruptShard, DriveUnavailable, QuorumNotReached
 from objstore.model.instant import Instant

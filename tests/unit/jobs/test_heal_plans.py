@@ -10,11 +10,13 @@ from contextlib import suppress
 import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.jobs import heal_checkpoint, healing, sorted_extents
-from objstore.jobs.heal_checkpoint import Urgency
-from objstore.jobs.healing import HealingNodes
-from objstore.jobs.rebuild import Rebuilder, mark_for_rebuild, marked_for_rebuild
-from objstore.jobs.sorted_extents import SortedExtents, disk_key
+from objstore.jobs.healing import checkpoint as heal_checkpoint
+from objstore.jobs.healing import engine as healing
+from objstore.jobs.healing import sorted_extents
+from objstore.jobs.healing.checkpoint import Urgency
+from objstore.jobs.healing.engine import HealingNodes
+from objstore.jobs.healing.rebuild import Rebuilder, mark_for_rebuild, marked_for_rebuild
+from objstore.jobs.healing.sorted_extents import SortedExtents, disk_key
 from objstore.metadata.sqlite import reference_pages
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import CorruptRecord, DriveUnavailable, ObjstoreError

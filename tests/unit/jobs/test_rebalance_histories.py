@@ -14,10 +14,10 @@ from itertools import cycle
 
 import pytest
 
-from objstore.jobs import rebalance as mover
-from objstore.jobs.gc import GarbageCollector
+from objstore.jobs.cleanup.gc import GarbageCollector
+from objstore.jobs.healing import rebalance as mover
+from objstore.jobs.healing.repair import MoveGuard, Repairer
 from objstore.jobs.job import JobState
-from objstore.jobs.repair import MoveGuard, Repairer
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import NodeId
@@ -26,7 +26,7 @@ from objstore.replication import migration as rehoming
 from objstore.replication import store
 from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways, located, shard_ids
-from objstore.s3.storage_class import REDUCED
+from objstore.s3.objects.storage_class import REDUCED
 from tests.tiers import scaled
 from tests.unit.service.conftest import PowerCut, Powered
 

@@ -11,7 +11,7 @@ from objstore.jobs import runner
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.jobs.runner import JobRunner
 from objstore.model.errors import DriveUnavailable
-from objstore.tasks import background
+from objstore.runtime.tasks import background
 
 
 class Scripted(Job):

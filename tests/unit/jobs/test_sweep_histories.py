@@ -8,10 +8,10 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from objstore.jobs.gc import GarbageCollector
+from objstore.jobs.cleanup.gc import GarbageCollector
+from objstore.jobs.cleanup.sweep import Places, Sweeper, SweepSettings
+from objstore.jobs.healing.repair import Repairer
 from objstore.jobs.job import JobState
-from objstore.jobs.repair import Repairer
-from objstore.jobs.sweep import Places, Sweeper, SweepSettings
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey

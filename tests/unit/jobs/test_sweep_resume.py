@@ -8,12 +8,12 @@ from collections import Counter
 
 import pytest
 
-from objstore.jobs import sweep, sweep_references
-from objstore.jobs.sweep_cleanup import SweepCleanup
+from objstore.jobs.cleanup import sweep, sweep_references
+from objstore.jobs.cleanup.sweep_cleanup import SweepCleanup
 from objstore.model.errors import CorruptRecord, DriveUnavailable, QuorumNotReached
 from objstore.model.instant import Instant
 from objstore.model.objects import Scheme
-from tests.unit.jobs.test_sweep import BIG, Hooked, doubled, later, leave, sweeper_of
+from tests.unit.jobs.cleanup.test_sweep import BIG, Hooked, doubled, later, leave, sweeper_of
 
 OBJECTS, ORPHANS = 24, 5
 

@@ -10,7 +10,6 @@ from threading import get_native_id
 
 import pytest
 
-from objstore import machine
 from objstore.metadata.disk_lookups import LANE_THREADS, DiskLookups
 from objstore.metadata.nodes.local_reads import UNREAD, LocalReads
 from objstore.metadata.nodes.remote_reads import READING
@@ -21,6 +20,7 @@ from objstore.metadata.state_machine.commands import OpenShard, SetVersioning
 from objstore.metadata.stores import CatalogStore
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Versioning
+from objstore.operating_system import machine
 from tests.kit.catalogues.commands import CommandKit
 from tests.kit.catalogues.hashed_keys import BUCKET, hashed
 from tests.kit.catalogues.node_group import make_small, open_nodes

@@ -9,7 +9,7 @@ from hashlib import sha1
 import apsw
 import pytest
 
-from objstore.integrity.backup.catalog_chunks import pack_pages, unpack_pages
+from objstore.backup.catalog.chunks import pack_pages, unpack_pages
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.sqlite import file
 from objstore.metadata.sqlite import statements as sql

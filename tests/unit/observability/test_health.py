@@ -7,9 +7,9 @@ import asyncio
 import httpx
 import pytest
 
-from objstore.clock import SystemClock
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Metrics
+from objstore.operating_system.clock import SystemClock
 
 
 def get(path: str, readiness: Readiness, metrics: Metrics | None = None) -> httpx.Response:

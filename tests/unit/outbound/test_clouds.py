@@ -12,12 +12,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.credentials import ProviderChain
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.regions import Route
 from objstore.outbound.s3 import S3Client, S3Endpoint
-from objstore.s3.dates import iso_date
+from objstore.s3.syntax.dates import iso_date
 from tests.kit.fakes.forward_proxy import serving
 from tests.kit.fakes.machine_clock import MachineClock
 

@@ -10,11 +10,11 @@ import ssl
 import pytest
 from structlog.testing import capture_logs
 
-from objstore.clock import SystemClock
 from objstore.config.settings import KmsSettings, Secret
 from objstore.encryption.vault_client import VaultClient
 from objstore.model.errors import KmsUnavailable
 from objstore.model.targets import Target
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.errors import OutboundError, ProxyError
 from objstore.outbound.proxy import proxy_for
 from objstore.outbound.s3 import S3Client, S3Endpoint

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint, Stream
 

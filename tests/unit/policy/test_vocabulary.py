@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
-from objstore.s3.operations import OPERATIONS
+from objstore.s3.routing.operations import OPERATIONS
 
 WITHOUT_BUCKET = {
     "s3:listallmybuckets",

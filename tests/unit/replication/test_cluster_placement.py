@@ -29,7 +29,7 @@ from objstore.cluster.rings import (
     InvalidRing,
     newest_ring,
 )
-from objstore.jobs.data_ring import DataRingJob
+from objstore.jobs.healing.data_ring import DataRingJob
 from objstore.placement import ONE_ZONE, assign
 from objstore.placement.ring import pack_table
 from objstore.replication import data_rings

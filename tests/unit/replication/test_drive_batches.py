@@ -9,16 +9,17 @@ from contextlib import closing
 
 import pytest
 
-from objstore.clock import SystemClock
 from objstore.model.errors import CorruptShard, ShardMissing
 from objstore.model.instant import Instant
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Scheme
+from objstore.operating_system.clock import SystemClock
 from objstore.replication import drive_batches
 from objstore.replication import drive_calls as calls
 from objstore.replication.drive_batches import DriveBatches
 from objstore.replication.drive_service import DriveService
 from objstore.replication.remote_drive import RemoteDrive
+from objstore.runtime.tasks import gather
 from objstore.storage import (
     DriveIdentity,
     DriveSettings,
@@ -30,7 +31,6 @@ from objstore.storage import (
 )
 from objstore.storage.drive import ShardRequest
 from objstore.storage.layout import shard_path
-from objstore.tasks import gather
 from tests.kit.fakes.router_client import RouterClient, router_with
 
 COUNT, SIZE = 40, 3_200

@@ -12,11 +12,11 @@ from objstore.model.names import AccountId, BucketId, BucketName, CanonicalId, O
 from objstore.model.objects import BucketRecord, Identity
 from objstore.policy.caller import user_caller
 from objstore.policy.document import compile_identity_policy
-from objstore.s3.access import authorise
-from objstore.s3.auth_context import AuthorizationContext, actions_of
+from objstore.s3.authorization.access import authorise
+from objstore.s3.authorization.auth_context import AuthorizationContext, actions_of
 from objstore.s3.operation import Access, Scope
-from objstore.s3.operations import OPERATIONS
 from objstore.s3.request import Query, RawRequest, S3Request
+from objstore.s3.routing.operations import OPERATIONS
 
 OWNER, ACCOUNT = CanonicalId("a" * 64), AccountId("111111111111")
 BUCKET = BucketRecord(BucketName("box"), BucketId(b"i" * 16), OWNER, ACCOUNT, Instant(0), "here")

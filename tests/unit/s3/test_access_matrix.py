@@ -29,11 +29,11 @@ from objstore.policy.caller import (
 from objstore.policy.document import compile_identity_policy
 from objstore.policy.statement import Policy
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS
-from objstore.s3.access import authorise
-from objstore.s3.auth_context import AuthorizationContext
+from objstore.s3.authorization.access import authorise
+from objstore.s3.authorization.auth_context import AuthorizationContext
 from objstore.s3.operation import Access, Operation, Scope
-from objstore.s3.operations import OPERATIONS
 from objstore.s3.request import Query, RawRequest, S3Request
+from objstore.s3.routing.operations import OPERATIONS
 
 ROOT = Identity("root", "AKROOT", CanonicalId("0" * 64), AccountId("000000000000"), is_root=True)
 OWNER = Identity("owner", "AKOWNER", CanonicalId("a" * 64), AccountId("111111111111"))

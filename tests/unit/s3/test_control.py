@@ -4,11 +4,11 @@ import pytest
 
 from objstore.model.errors import NotImplementedByStore
 from objstore.s3.control import is_control, wrapped
-from objstore.s3.hosts import HostNames
 from objstore.s3.reply import Reply
 from objstore.s3.request import RawRequest
-from objstore.s3.resolve import resolve
-from objstore.s3.target import parse_target
+from objstore.s3.routing.hosts import HostNames
+from objstore.s3.routing.resolve import resolve
+from objstore.s3.routing.target import parse_target
 
 NAMES = HostNames(("store.example",))
 ACCOUNT = (b"x-amz-account-id", b"123456789012")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from objstore.model.cors import CORS_CODEC, CorsConfiguration, CorsRule
+from objstore.model.buckets.cors import CORS_CODEC, CorsConfiguration, CorsRule
 from objstore.s3.cors import Question, asked_names, grant_headers, grant_of, shared_headers
 
 SITE = "https://www.example.com"

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from objstore.model.errors import ObjstoreError
-from objstore.s3 import xml
 from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.errors import error_code
+from objstore.s3.syntax import xml
 
 MARKERS = "<DeleteMarkerReplication><Status>Enabled</Status></DeleteMarkerReplication>"
 ALL = f"<Filter/>{MARKERS}"

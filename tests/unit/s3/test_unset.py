@@ -7,7 +7,7 @@ import pytest
 from objstore.model.errors import InvariantError, NoSuchConfiguration
 from objstore.s3.errors import ERROR_CODES
 from objstore.s3.operation import Access, row
-from objstore.s3.operations import OPERATIONS_BY_NAME, _wired
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME, _wired
 from objstore.s3.unset import DELETES_OF_NOTHING, EMPTY_DOCUMENTS, MISSING, UNSET_SETTINGS
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from objstore.config.settings import ListenSettings, Settings
 from objstore.config.validation import website_problems
-from objstore.s3.hosts import HostNames
+from objstore.s3.routing.hosts import HostNames
 from objstore.s3.website import website_bucket
 
 S3_NAMES = HostNames(domains=("s3.example.com",), own=("localhost",))

@@ -11,7 +11,7 @@ import pytest
 from objstore.model.limits import KIB, MIB
 from objstore.scheduling.memory import MemoryBudget, Use
 from objstore.scheduling.ticket import CURRENT, Scheduler, Ticket
-from objstore.service.download import open_download
+from objstore.service.object_data.download import open_download
 
 BUDGET = 64 * MIB
 BLOCK_BYTES_MAX = 12 * MIB

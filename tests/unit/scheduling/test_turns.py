@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.model.errors import SlowDown
+from objstore.runtime.tasks import background
 from objstore.scheduling import fair_queue
 from objstore.scheduling import ticket as ticket_module
 from objstore.scheduling.costs import REQUEST_S
 from objstore.scheduling.memory import MemoryBudget
 from objstore.scheduling.ticket import Scheduler, Ticket
-from objstore.tasks import background
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 
 LISTING_S = 16 * REQUEST_S

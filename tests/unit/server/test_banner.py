@@ -135,7 +135,7 @@ def test_the_console_is_named_where_there_is_one() -> None:
 
 
 def test_commands_on_windows_are_for_powershell(monkeypatch) -> None:
-    monkeypatch.setattr("objstore.machine.is_windows", lambda: True)
+    monkeypatch.setattr("objstore.operating_system.machine.is_windows", lambda: True)
     lines = shown(secret="it's $secret", origin=KeyOrigin.DEVELOPMENT).splitlines()
     assert "$env:AWS_SECRET_ACCESS_KEY = 'it''s $secret'" in lines
     assert lines[lines.index("@'") + 1] == "import boto3"

@@ -14,9 +14,9 @@ from objstore.model.errors import SlowDown
 from objstore.model.limits import KIB, MIB
 from objstore.model.rate_limits import RateLimit, Subject
 from objstore.rpc.router import Router
+from objstore.runtime.tasks import background
 from objstore.scheduling.accounts import Accounts
 from objstore.server.client_load import NodeLoad, report_demands_to_main
-from objstore.tasks import background
 from tests.kit.fakes.router_client import RouterClient
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 

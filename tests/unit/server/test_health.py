@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from objstore.jobs.gc import TrashPurger
+from objstore.jobs.cleanup.gc import TrashPurger
 from objstore.jobs.job import JobState
 from objstore.model.errors import Unavailable
 from objstore.server.health import HealthMonitor

@@ -189,7 +189,7 @@ def test_a_task_that_keeps_failing_is_named_by_readiness_and_metrics(tmp_path, m
         raise KeyError("a private detail")
 
     monkeypatch.setattr("objstore.observability.metrics.Metrics.sample_loop_lag", sampler)
-    monkeypatch.setattr("objstore.tasks._BACKOFF_S", 0.001)
+    monkeypatch.setattr("objstore.runtime.tasks._BACKOFF_S", 0.001)
 
     async def scenario():
         async with open_node(settings_of(tmp_path / "a"), clock=Clock()) as node:

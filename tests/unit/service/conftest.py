@@ -17,14 +17,13 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.encryption.key_service import KeyService
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.stores import CatalogStore
-from objstore.model.checksum import Checksum, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumType
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, BucketName, CanonicalId, DriveId, ObjectKey
 from objstore.model.objects import Conditions, Identity, Scheme, Versioning
 from objstore.model.trusted_time import TrustedTime
 from objstore.observability.metrics import Metrics
 from objstore.replication.store import DataStore
-from objstore.s3.checksums import BodyExpectations
 from objstore.s3.inputs import (
     BucketInput,
     CreateBucketInput,
@@ -34,30 +33,31 @@ from objstore.s3.inputs import (
     PutBucketVersioningInput,
     PutObjectInput,
 )
+from objstore.s3.objects.checksums import BodyExpectations
 from objstore.s3.signature.outcome import RegionPolicy
-from objstore.service.account_quota import AccountQuotas
-from objstore.service.attribute_updates import AttributeUpdater
-from objstore.service.buckets import BucketService
-from objstore.service.compression_policy import CompressionPolicy
-from objstore.service.configurations import ConfigurationService
-from objstore.service.copying import CopyService, CopySources
-from objstore.service.encryption import DataKeys
-from objstore.service.ingest import Ingest
-from objstore.service.linked_copies import LinkedCopies
-from objstore.service.linking import Linker
-from objstore.service.listing import ListingService
-from objstore.service.lost_data import LostData
-from objstore.service.multipart import MultipartService
-from objstore.service.objects import ObjectService
+from objstore.service.buckets.operations import BucketService
+from objstore.service.configurations.operations import ConfigurationService
+from objstore.service.multipart.operations import MultipartService
+from objstore.service.object_data.compression_policy import CompressionPolicy
+from objstore.service.object_data.encryption import DataKeys
+from objstore.service.object_data.ingest import Ingest
+from objstore.service.object_data.linking import Linker
+from objstore.service.object_data.lost_data import LostData
+from objstore.service.object_data.reading import ObjectReader
+from objstore.service.object_data.spool import SpoolFile
+from objstore.service.objects.attribute_updates import AttributeUpdater
+from objstore.service.objects.copying import CopyService, CopySources
+from objstore.service.objects.linked_copies import LinkedCopies
+from objstore.service.objects.listing import ListingService
+from objstore.service.objects.operations import ObjectService
+from objstore.service.objects.tagging import TaggingService
 from objstore.service.ports import Call, Ids
-from objstore.service.reading import ObjectReader
+from objstore.service.quotas.account_quota import AccountQuotas
+from objstore.service.quotas.writes_in_flight import WritesInFlight
 from objstore.service.registry import BucketRegistry
-from objstore.service.spool import SpoolFile
-from objstore.service.tagging import TaggingService
 from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.path import WritePath
-from objstore.service.writes_in_flight import WritesInFlight
 from tests.kit.fakes.memory_drive import MemoryDrive
 from tests.kit.fakes.plain_ring import PlainRing
 

@@ -12,9 +12,9 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.model.names import DataId
 from objstore.model.objects import BucketRecord, Quota
 from objstore.replication.background import Background
-from objstore.service.account_quota import AccountQuotas
-from objstore.service.command_pipeline import CommandPipeline
-from objstore.service.writes_in_flight import WritesInFlight
+from objstore.service.quotas.account_quota import AccountQuotas
+from objstore.service.quotas.writes_in_flight import WritesInFlight
+from objstore.service.writes.command_pipeline import CommandPipeline
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 pytestmark = pytest.mark.parametrize("cancels", [1, 3])

@@ -15,8 +15,8 @@ from objstore.model.errors import (
     QuorumNotReached,
     SnapshotAlreadyExists,
 )
-from objstore.service import command_pipeline
 from objstore.service.snapshots.registry import SnapshotRegistry, view_of
+from objstore.service.writes import command_pipeline
 from tests.unit.service.test_spread_buckets import KEYS, SPREAD, Crash, Process, new_bucket
 
 

@@ -11,14 +11,14 @@ import pytest
 from msgspec.structs import replace
 
 from objstore.cluster.feature_level import FeatureGate
-from objstore.jobs import bucket_recovery
+from objstore.jobs.buckets import recovery as bucket_recovery
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import BucketNotEmpty, NoSuchBucket, OperationAborted, QuotaExceeded
 from objstore.model.objects import Quota, Versioning
-from objstore.service.command_pipeline import CommandPipeline
+from objstore.service.quotas.writes_in_flight import WritesInFlight
 from objstore.service.registry import BucketRegistry
-from objstore.service.writes_in_flight import WritesInFlight
+from objstore.service.writes.command_pipeline import CommandPipeline
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 SPREAD = 4

@@ -7,7 +7,7 @@ import errno
 import apsw
 import pytest
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.sqlite import ballast as ballast_module
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
 

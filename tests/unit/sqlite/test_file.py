@@ -13,9 +13,9 @@ from types import SimpleNamespace
 import apsw
 import pytest
 
-from objstore import machine
-from objstore.free_space import Space
 from objstore.model.errors import InvariantError, UnknownFormat
+from objstore.operating_system import machine
+from objstore.operating_system.free_space import Space
 from objstore.sqlite.file import check_library, close_writer, open_reader, open_writer
 from objstore.sqlite.full_errors import FullAtSyncError, FullErrorTranslator
 

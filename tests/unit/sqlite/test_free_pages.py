@@ -9,8 +9,8 @@ from contextlib import closing
 import apsw
 import pytest
 
-from objstore import machine
 from objstore.model.limits import MIB
+from objstore.operating_system import machine
 from objstore.sqlite.file import open_reader, open_writer
 from objstore.sqlite.free_pages import RECLAIM_BYTES_MIN, STEP_TRUNKS_MIN, FreePages
 

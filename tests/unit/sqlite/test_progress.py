@@ -8,7 +8,7 @@ from queue import SimpleQueue
 
 import pytest
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.sqlite.progress import ReadWaits, ThreadProgress
 from tests.needs import require
 

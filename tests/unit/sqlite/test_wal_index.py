@@ -10,13 +10,13 @@ from contextlib import closing
 
 import pytest
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.sqlite.file import open_reader, open_writer
 from objstore.sqlite.wal_index import index_of
 
 READ = """
 import pathlib, sys
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.sqlite.file import open_reader
 from objstore.sqlite.wal_index import index_of
 machine.is_copy_on_write = lambda _: True

@@ -9,11 +9,11 @@ from random import Random
 
 import pytest
 
-from objstore import machine
-from objstore.machine import filesystems
-from objstore.machine.mounts import Mount
 from objstore.model.errors import DriveUnavailable, StorageFull, Unsupported
 from objstore.model.names import DataId, DriveId, linked_data_id
+from objstore.operating_system import machine
+from objstore.operating_system.machine import filesystems
+from objstore.operating_system.machine.mounts import Mount
 from objstore.storage import NewShard, ShardId, new_files
 from objstore.storage.direct_reads import DirectReads
 from objstore.storage.drive import Depth, ShardRequest

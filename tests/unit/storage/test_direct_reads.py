@@ -7,11 +7,11 @@ import os
 
 import pytest
 
-from objstore import machine
 from objstore.model.errors import CorruptShard
 from objstore.model.instant import Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
+from objstore.operating_system import machine
 from objstore.storage import DriveIdentity, format_drive
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES
 from objstore.storage.layout import shard_path

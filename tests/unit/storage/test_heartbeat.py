@@ -7,7 +7,7 @@ from queue import SimpleQueue
 
 import pytest
 
-from objstore.drives.read_only import is_in_use
+from objstore.drive_management.startup.read_only import is_in_use
 from objstore.storage.heartbeat import Heartbeat, clear_heartbeat, is_beating
 from objstore.storage.layout import HEARTBEAT_NAME, format_drive
 from tests.kit.waiting import wait_until

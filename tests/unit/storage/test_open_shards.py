@@ -8,10 +8,10 @@ import os
 
 import pytest
 
-from objstore import machine
 from objstore.model.errors import CorruptShard, DriveUnavailable, ShardMissing
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
+from objstore.operating_system import machine
 from objstore.storage import DriveIdentity, format_drive, shard_directory
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES, directory_name
 from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards

@@ -6,7 +6,7 @@ import json
 import shutil
 from pathlib import Path
 
-from objstore.drives.newer_files import newer_file
+from objstore.drive_management.startup.newer_files import newer_file
 from objstore.model.drive_roles import role_of
 from objstore.storage.layout import IDENTITY_NAME, MARK_NAME, format_drive, read_identity
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from objstore.model.histogram import SYNC_BOUNDS_S, Histogram
+from objstore.model.reports.histogram import SYNC_BOUNDS_S, Histogram
 from objstore.storage.timed_system import TimedSystem
 
 

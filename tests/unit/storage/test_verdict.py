@@ -6,8 +6,8 @@ import random
 
 import pytest
 
+from objstore.runtime.timeouts import Timeouts
 from objstore.storage.verdict import Costs, DriveReport, Retest, comparable, is_hanging, judge_speed
-from objstore.timeouts import Timeouts
 
 FAST = Costs(0.004, 0.008, 0.005, 0.01)
 

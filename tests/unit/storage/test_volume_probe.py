@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
-from objstore.machine import filesystems
-from objstore.machine.mounts import read_mounts
+from objstore.operating_system.machine import filesystems
+from objstore.operating_system.machine.mounts import read_mounts
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.testing.buckets import lasting_bucket
 from objstore.testing.raw_client import RawCall, RawClient
 from objstore.testing.server import S3Server

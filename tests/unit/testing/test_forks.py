@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.testing import forks
 from objstore.testing.server import S3Server, ServerFailed
 from tests.needs import require

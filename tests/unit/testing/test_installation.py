@@ -24,7 +24,7 @@ before = {*sys.modules}
 import objstore.testing as kit
 for module in pkgutil.iter_modules(kit.__path__, "objstore.testing."):
     importlib.import_module(module.name)
-own = ("objstore.testing", "objstore.machine")
+own = ("objstore.testing", "objstore.operating_system.machine")
 new = {name for name in sys.modules.keys() - before - {"objstore"} if not name.startswith(own)}
 print(*(name for name in new if name.partition(".")[0] not in {*sys.stdlib_module_names, "__mp_main__"}))
 """

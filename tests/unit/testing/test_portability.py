@@ -16,7 +16,7 @@ from boto3.s3.transfer import TransferConfig
 from botocore.config import Config
 from botocore.exceptions import ClientError, ConnectionClosedError, ResponseStreamingError
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.liveness import is_running

@@ -8,7 +8,7 @@ flag, so that no write can commit to a deleted bucket.
 from __future__ import annotations
 
 from objstore.metadata.state_machine.commands.traits import Command
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.limits import PARTS_MAX
 from objstore.model.objects import Versioning
 

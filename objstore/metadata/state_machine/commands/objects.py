@@ -9,7 +9,7 @@ import msgspec
 from objstore.metadata.state_machine.commands.traits import COMMAND_BYTES, Command
 from objstore.model.changes import Actor
 from objstore.model.charges import SourceAddress
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import Encryption, WrappedKey
 from objstore.model.instant import Instant
 from objstore.model.limits import PARTS_MAX

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from objstore.model.checksum import Checksum
+from objstore.model.checksums.algorithms import Checksum
 from objstore.model.instant import Instant
 from objstore.model.names import VersionId
 from objstore.model.objects import Extent, Versioning

@@ -21,7 +21,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.ring_builder import local_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import Membership, ReplicaId
-from objstore.drives.directories import DataDirectories, DataDirectory
+from objstore.drive_management.directories import DataDirectories, DataDirectory
 from objstore.metadata.coordinator.driver import CoordinatorJob
 from objstore.metadata.nodes.bootstrap import bootstrap_replicas, complete_bootstrap, members_of
 from objstore.metadata.nodes.partition_map import PartitionMap
@@ -30,14 +30,14 @@ from objstore.metadata.nodes.replication_status import (
     ReplicationStatus,
     ReplicationStatusBoard,
 )
-from objstore.metadata.replicas.plan import keeps_quorum, matches_target, next_change
+from objstore.metadata.replicas.leadership.plan import keeps_quorum, matches_target, next_change
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId, PartitionId
 from objstore.replication.publishing import publish_ring
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.router import Router
-from objstore.tasks import supervise
+from objstore.runtime.tasks import supervise
 from tests.kit.control_simulation.life.contents import MACHINE, Contents
 
 __all__ = ["CatalogNodeModel", "LocalReplicasModel", "StandaloneReplicas", "create_file"]

@@ -17,10 +17,10 @@ import structlog
 from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import BUCKETS
 from objstore.config.settings import Settings
-from objstore.drives.directories import DataDirectories
-from objstore.jobs.data_ring import DataRingJob
+from objstore.drive_management.directories import DataDirectories
+from objstore.etcd.member_selection import EtcdMembersJob
+from objstore.jobs.healing.data_ring import DataRingJob
 from objstore.jobs.job import Job
-from objstore.membership.control.etcd_members import EtcdMembersJob
 from objstore.model.errors import ObjstoreError
 from objstore.observability.live_trace import LiveTrace
 from objstore.server.backends.cluster import open_cluster

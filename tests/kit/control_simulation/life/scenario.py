@@ -14,8 +14,8 @@ from typing import Any, Final
 import apsw
 
 from objstore.cluster.nodes import DRAINED, NEW
-from objstore.membership.nodes.changes import CHANGE, ChangeRequest, Outlook
 from objstore.model.errors import ObjstoreError
+from objstore.node_management.changes.requests import CHANGE, ChangeRequest, Outlook
 from tests.kit.control_simulation.cluster import Violation
 from tests.kit.control_simulation.etcd import EtcdModel
 from tests.kit.control_simulation.life.machine import BUCKET_KEY, Machine

@@ -7,8 +7,8 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
-from objstore.drives.directories import DataDirectory
-from objstore.drives.monitor import DriveMonitor
+from objstore.drive_management.directories import DataDirectory
+from objstore.drive_management.monitoring.monitor import DriveMonitor
 from tests.kit.control_simulation.life import catalog
 from tests.kit.control_simulation.life.contents import MACHINE
 from tests.kit.machines.tuning import tune
@@ -23,17 +23,17 @@ def install_models() -> None:
     tune(
         {
             "objstore.cluster.ring_builder.METADATA_PARTITIONS": _PARTITIONS,
-            "objstore.membership.health.voter_survey.METADATA_PARTITIONS": _PARTITIONS,
+            "objstore.health.voter_survey.METADATA_PARTITIONS": _PARTITIONS,
             # The catalog's files and logs
             "objstore.server.backends.single.CatalogStore": _single_catalog,
             "objstore.server.backends.single.SingleCatalog": lambda _store: None,
             "objstore.server.backends.multidrive.NodeReplicas": catalog.StandaloneReplicas,
-            "objstore.membership.local.catalog.CatalogNode": catalog.CatalogNodeModel,
-            "objstore.membership.local.catalog.LocalReplicas": catalog.LocalReplicasModel,
+            "objstore.node_management.local.catalog.CatalogNode": catalog.CatalogNodeModel,
+            "objstore.node_management.local.catalog.LocalReplicas": catalog.LocalReplicasModel,
             # Each drive has a filesystem of its own, whose size the scenario chooses
-            "objstore.drives.capacity.read_mounts": dict,
-            "objstore.drives.capacity._filesystem": lambda site, _mounts: site.path,
-            "objstore.drives.capacity._filesystem_bytes": _filesystem_bytes,
+            "objstore.drive_management.capacity.read_mounts": dict,
+            "objstore.drive_management.capacity._filesystem": lambda site, _mounts: site.path,
+            "objstore.drive_management.capacity._filesystem_bytes": _filesystem_bytes,
         }
     )
     DriveMonitor.run = _idle  # type: ignore[method-assign,assignment]  # no drive fails

@@ -12,8 +12,8 @@ from objstore.cli.admin import api
 from objstore.cli.admin.api_commands import _placement_lines
 from objstore.cli.admin.client import AdminClient
 from objstore.cli.admin.status import _status_lines
-from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
+from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
 
 

@@ -19,12 +19,12 @@ from click.testing import CliRunner
 from objstore.api.query_api import refusal
 from objstore.cli.admin.client import Message, signed_headers
 from objstore.cli.main import cli
-from objstore.clock import SystemClock
 from objstore.cluster.control.problems import NO_LEASE, public_error
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret, build_settings
 from objstore.model.errors import SlowDown
 from objstore.model.instant import Instant
+from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
 
 

@@ -13,8 +13,8 @@ import pytest
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
-from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
+from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
 from objstore.storage.layout import IDENTITY_NAME
 

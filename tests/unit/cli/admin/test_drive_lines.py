@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from objstore.admin.store import Drive
+from objstore.admin.store.overview import Drive
 from objstore.cli.admin.drives import drive_lines
 
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from objstore.cli.admin.client import AdminClient
 from objstore.cli.admin.pitr import _time
-from objstore.clock import SystemClock
+from objstore.operating_system.clock import SystemClock
 from tests.kit.waiting import wait_until
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+from objstore.bench.results import Figures
 from objstore.cli.bench.report import error_lines, progress_line, table
-from objstore.cli.bench.results import Figures
 
 PUT = Figures("put", 4096, 16, 1, 30_000, 5.0, 12_345.6, 50.56, 1.2, 2.3, 9.99, 123.4, 0, {}, 0)
 

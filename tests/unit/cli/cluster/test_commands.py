@@ -15,9 +15,9 @@ from objstore.cli.cluster import changes as changing
 from objstore.cli.cluster.commands import cluster
 from objstore.cli.cluster.status import ClusterStatus
 from objstore.cluster.peers.secret import read_secrets
-from objstore.membership.health.diagnosis import Problem
-from objstore.membership.health.report import conclude
-from objstore.membership.nodes.changes import ChangeRequest
+from objstore.health.diagnosis import Problem
+from objstore.health.report import conclude
+from objstore.node_management.changes.requests import ChangeRequest
 
 
 def test_secret_command_makes_its_output_file_readable_only_by_the_owner(tmp_path) -> None:

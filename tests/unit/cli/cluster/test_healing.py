@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from objstore.cli.cluster.status import ClusterStatus
+from objstore.health.diagnosis import Problem
+from objstore.health.report import conclude
 from objstore.jobs.heal_progress import HealingStatus, HealProgress
-from objstore.membership.health.diagnosis import Problem
-from objstore.membership.health.report import conclude
 
 
 def test_status_shows_rebuild_progress_time_left_and_the_number_of_unrecoverable_objects():

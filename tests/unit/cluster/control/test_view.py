@@ -13,7 +13,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import Change
 from objstore.cluster.control.view import ControlView, Write
 from objstore.model.errors import CorruptRecord, HistoryForgotten, Unavailable
-from objstore.tasks import supervised
+from objstore.runtime.tasks import supervised
 from tests.kit.waiting import until
 
 

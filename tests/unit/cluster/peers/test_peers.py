@@ -9,12 +9,12 @@ from dataclasses import replace
 
 import pytest
 
-from objstore.clock import SystemClock
 from objstore.cluster.peers.dial import dial
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, lists_differ
 from objstore.cluster.peers.peer import Peer
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.model.errors import Unavailable
+from objstore.operating_system.clock import SystemClock
 from objstore.rpc.method import BulkMethod, Method
 from tests.kit.fakes.peer_nodes import node, silent_address
 from tests.kit.waiting import until

@@ -20,8 +20,8 @@ from objstore.importer.minio.highwayhash import bitrot_hash
 from objstore.importer.minio.s2 import decompress
 from objstore.importer.options import Secrets
 from objstore.importer.records import DamageError, ItemError
-from objstore.lazy_imports import aead
-from objstore.model.crcs import crc32c
+from objstore.model.checksums.crcs import crc32c
+from objstore.runtime.lazy_imports import aead
 
 VECTORS = json.loads(Path(__file__).with_name("codec_vectors.json").read_text())
 SECRETS = Secrets(kms_key="test:" + "A" * 43 + "=")

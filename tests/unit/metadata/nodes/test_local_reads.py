@@ -12,7 +12,7 @@ from objstore.metadata.nodes import local_reads
 from objstore.metadata.nodes.local_partitions import GATHER, READ
 from objstore.metadata.nodes.settled_board import SETTLED, SettledBoard, unpack
 from objstore.metadata.partitioning import partition_of, partitions_of
-from objstore.metadata.replicas.settled import SettledReplicas
+from objstore.metadata.replicas.writer.settled import SettledReplicas
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.serving_board import SERVING_WORD

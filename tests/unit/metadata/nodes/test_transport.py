@@ -8,8 +8,8 @@ from objstore.consensus import Entry
 from objstore.consensus.messages import AppendRequest
 from objstore.metadata.nodes.copies import CopyService, RemoteTarget
 from objstore.metadata.nodes.transport import NodeTransport
-from objstore.metadata.replicas.image_receiver import LocalReceiver
 from objstore.metadata.replicas.partition import encode_commands, read_entry
+from objstore.metadata.replicas.transfer.image_receiver import LocalReceiver
 from objstore.metadata.sqlite.partition_rows import Slice
 from tests.kit.catalogues.commands import CommandKit
 from tests.kit.fakes.router_client import RouterClient, router_with

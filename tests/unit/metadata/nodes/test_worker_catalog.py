@@ -8,7 +8,7 @@ from objstore.metadata import partitioning
 from objstore.metadata.nodes import worker_catalog
 from objstore.metadata.nodes.settled_board import SETTLED
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
-from objstore.metadata.replicas import leader_assignments as leader_names
+from objstore.metadata.replicas.leadership import leader_assignments as leader_names
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.rpc.shared_page import SharedPage

@@ -8,8 +8,8 @@ import pytest
 from objstore.consensus import Entry, EntryKind, Epoch, Membership, ReplicaId
 from objstore.consensus.messages import AppendReply, AppendRequest, StateHash
 from objstore.metadata.replicas.events import Bootstrap, Damaged, Deliver, Lead
-from objstore.metadata.replicas.machine import READERS_MS, ReplicaMachine
 from objstore.metadata.replicas.partition import encode_commands, read_entry
+from objstore.metadata.replicas.writer.machine import READERS_MS, ReplicaMachine
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.state_machine.commands import OpenShard, PutVersion
 from objstore.model.instant import Instant

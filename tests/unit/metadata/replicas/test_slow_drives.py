@@ -12,12 +12,13 @@ import pytest
 from objstore.consensus import Entry, Epoch, Membership, ReplicaId
 from objstore.consensus.messages import AppendReply, AppendRequest
 from objstore.metadata.partitioning import partitions_of
-from objstore.metadata.replicas import pace, partition
-from objstore.metadata.replicas.backlog import BEHIND_S
+from objstore.metadata.replicas import partition
 from objstore.metadata.replicas.events import Bootstrap, Deliver
-from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.replicas.partition import encode_commands
-from objstore.metadata.replicas.prefetch import Prefetcher
+from objstore.metadata.replicas.writer import pace
+from objstore.metadata.replicas.writer.backlog import BEHIND_S
+from objstore.metadata.replicas.writer.machine import ReplicaMachine
+from objstore.metadata.replicas.writer.prefetch import Prefetcher
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.instant import Instant

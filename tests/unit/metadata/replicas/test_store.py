@@ -15,20 +15,20 @@ from time import monotonic, sleep
 import apsw
 import pytest
 
-from objstore import machine
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
 from objstore.metadata.replicas.events import Bootstrap, ImageRead, Rejoined
-from objstore.metadata.replicas.leader_assignments import LeaderAssignments
-from objstore.metadata.replicas.leader_balance import LeaderBalance
+from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignments
+from objstore.metadata.replicas.leadership.leader_balance import LeaderBalance
 from objstore.metadata.replicas.local_coordinator import TICK_S
 from objstore.metadata.replicas.log import log_ends
-from objstore.metadata.replicas.machine import ReplicaMachine
+from objstore.metadata.replicas.writer.machine import ReplicaMachine
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull, Unavailable
 from objstore.model.names import PartitionId
+from objstore.operating_system import machine
 from tests.kit.catalogues.commands import CommandKit
 from tests.kit.catalogues.digests import digest_of
 from tests.kit.catalogues.replica_group import open_group

@@ -8,10 +8,10 @@ from contextlib import closing
 import apsw
 import pytest
 
-from objstore import machine
 from objstore.metadata.sqlite import checkpointer
 from objstore.metadata.sqlite.checkpointer import Checkpointer
 from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.operating_system import machine
 from objstore.sqlite.wal_frames import wal_frames
 from tests.needs import require
 

@@ -11,7 +11,7 @@ from objstore.metadata.state_machine.commands import Deleted, Done
 from objstore.metadata.state_machine.records import Refused
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
-from objstore.timeouts import Timeouts
+from objstore.runtime.timeouts import Timeouts
 
 PARTITION = PartitionId(3)
 

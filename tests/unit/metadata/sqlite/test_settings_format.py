@@ -32,8 +32,8 @@ from objstore.metadata.state_machine.records import DueEntry
 from objstore.metadata.state_machine.tombstones import GRACE_MS
 from objstore.metadata.stores import CatalogStore
 from objstore.metadata.unreplicated.transaction import Transactor
-from objstore.model.bucket_replication import Replication
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.replication import Replication
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import FeedSettings
 from objstore.model.objects import Versioning
 from objstore.observability.catalog_stats import CatalogStats

@@ -10,8 +10,8 @@ import pytest
 from objstore.metadata.state_machine.commands import CompletePart
 from objstore.metadata.state_machine.completion import validate_completion
 from objstore.metadata.state_machine.records import PartHead
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.digests import composite_digest, digest_of
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.digests import composite_digest, digest_of
 from objstore.model.errors import (
     BadDigest,
     BadRequestError,

@@ -10,7 +10,7 @@ import pytest
 from objstore.metadata.state_machine import records
 from objstore.metadata.state_machine.commands import CompletedUpload, Deleted, Done, Written
 from objstore.metadata.state_machine.records import Finished, Refused
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.names import DataId, DriveId, UploadId, VersionId
 from objstore.model.objects import (
     Extent,

@@ -13,7 +13,7 @@ from objstore.metadata.state_machine.commands import (
     ReplaceExtent,
     SetVersioning,
 )
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.objects import Versioning
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.fakes.memory_state import MemoryState

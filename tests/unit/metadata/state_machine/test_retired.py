@@ -13,7 +13,7 @@ from objstore.metadata.state_machine.commands import (
     ReplaceExtent,
 )
 from objstore.metadata.state_machine.records import version_of
-from objstore.model.bucket_settings import BucketSettings
+from objstore.model.buckets.settings import BucketSettings
 from objstore.model.features import POINT_IN_TIME_RESTORE, required_feature
 from objstore.model.restore_window import RETIRED, RestoreWindow, parse_retired_id
 from tests.kit.catalogues.commands import CommandKit, bucket_record

@@ -15,7 +15,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
-from objstore.metadata.replicas.transaction import Transaction
+from objstore.metadata.replicas.writer.transaction import Transaction
 from objstore.metadata.sqlite.file import identity_of
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.replicas import WorkerReplicas

@@ -7,8 +7,8 @@ import io
 import pytest
 from botocore.httpchecksum import AwsChunkedWrapper, Crc32Checksum
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.digests import digest_of, encode_digest
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.digests import digest_of, encode_digest
 from objstore.model.errors import (
     BadRequestError,
     EntityTooLarge,

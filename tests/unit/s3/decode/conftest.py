@@ -2,9 +2,9 @@
 
 import pytest
 
-from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
-from objstore.s3.xml import decode as decode_xml
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
+from objstore.s3.syntax.xml import decode as decode_xml
 
 
 def make_request(method="GET", *, bucket="bucket", key=b"key", query=None, headers=None):

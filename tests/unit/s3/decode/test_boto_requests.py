@@ -7,7 +7,7 @@ import botocore.serialize
 import botocore.session
 import pytest
 
-from objstore.model.checksum import ChecksumAlgorithm
+from objstore.model.checksums.algorithms import ChecksumAlgorithm
 from objstore.s3.inputs import CompletedPart, DeleteEntry
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from objstore.model.errors import MalformedXml
 from objstore.model.objects import PublicAccessBlock
-from objstore.s3.acl import OWNERSHIPS
+from objstore.s3.authorization.acl import OWNERSHIPS
 
 BLOCK = "<PublicAccessBlockConfiguration>{}</PublicAccessBlockConfiguration>"
 RULE = "<Rule><ObjectOwnership>{}</ObjectOwnership></Rule>"

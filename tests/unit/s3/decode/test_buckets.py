@@ -13,7 +13,7 @@ from objstore.model.errors import (
 )
 from objstore.model.objects import Versioning
 from objstore.s3.inputs import BucketInput, CreateBucketInput, ListBucketsInput
-from objstore.s3.tokens import bucket_listing, encode_token
+from objstore.s3.syntax.tokens import bucket_listing, encode_token
 
 
 def test_a_new_bucket_needs_no_document(decode):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from objstore.model.cors import CorsConfiguration, CorsRule
+from objstore.model.buckets.cors import CorsConfiguration, CorsRule
 from objstore.model.errors import BadRequestError, InsufficientPreflight, MalformedXml
 from objstore.s3.configurations.cors import CORS
 from objstore.s3.cors import Question

@@ -9,7 +9,7 @@ from objstore.s3.inputs import (
     ListObjectVersionsInput,
     ListQuery,
 )
-from objstore.s3.tokens import encode_token, object_listing
+from objstore.s3.syntax.tokens import encode_token, object_listing
 
 SIZES = [
     ("ListObjects", "max-keys"),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.errors import (
     BadRequestError,
     InvalidArgument,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from objstore.model.checksum import ChecksumAlgorithm
+from objstore.model.checksums.algorithms import ChecksumAlgorithm
 from objstore.model.errors import (
     BadRequestError,
     InvalidArgument,
@@ -15,8 +15,8 @@ from objstore.model.errors import (
 )
 from objstore.model.objects import Conditions, SystemMetadata
 from objstore.s3.inputs import DeleteEntry, RangeSpec, ReadConditions
-from objstore.s3.operations import OPERATIONS
-from objstore.s3.xml import decode as decode_xml
+from objstore.s3.routing.operations import OPERATIONS
+from objstore.s3.syntax.xml import decode as decode_xml
 
 _DOCUMENTS = {
     "PutObjectTagging": b"<Tagging><TagSet/></Tagging>",

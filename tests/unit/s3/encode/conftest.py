@@ -5,8 +5,8 @@ import botocore.session
 import pytest
 from botocore.awsrequest import HeadersDict
 
-from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
+from objstore.s3.routing.operations import OPERATIONS_BY_NAME
 
 
 def make_request(operation):

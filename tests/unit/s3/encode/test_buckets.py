@@ -12,7 +12,7 @@ from objstore.s3.outputs import (
     HeadBucketOutput,
     ListBucketsOutput,
 )
-from objstore.s3.tokens import bucket_listing, decode_token
+from objstore.s3.syntax.tokens import bucket_listing, decode_token
 
 
 def test_buckets_are_listed_with_region_and_arn(seen_by_client):

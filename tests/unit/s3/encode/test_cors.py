@@ -1,6 +1,6 @@
 """How rules for pages of other origins are shown (s3 rule 6.5.1)."""
 
-from objstore.model.cors import CorsConfiguration, CorsRule
+from objstore.model.buckets.cors import CorsConfiguration, CorsRule
 
 
 def test_what_was_not_set_is_not_shown(encode):

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import ChecksumAlgorithm, ChecksumType
 from objstore.model.objects import Upload
 from objstore.s3.inputs import (
     ListMultipartUploadsInput,
@@ -17,7 +17,7 @@ from objstore.s3.outputs import (
     ListObjectsOutput,
     ListObjectVersionsOutput,
 )
-from objstore.s3.tokens import decode_token, object_listing
+from objstore.s3.syntax.tokens import decode_token, object_listing
 
 MODIFIED = 1_767_323_045_678
 SHOWN = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)

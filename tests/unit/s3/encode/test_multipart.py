@@ -2,7 +2,7 @@
 
 from datetime import UTC, datetime
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.objects import InlineBody, Part, Upload
 from objstore.s3.outputs import (
     CompleteMultipartUploadOutput,

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksums.algorithms import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.objects import InlineBody, ObjectVersion, Part, SystemMetadata
 from objstore.s3.outputs import (
     CopyObjectOutput,

@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from objstore.model.digests import EMPTY_SHA256
+from objstore.model.checksums.digests import EMPTY_SHA256
 from objstore.model.errors import SignatureDoesNotMatch
 from objstore.s3.signature import (
     Authenticated,

@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
-from objstore.clock import SystemClock
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.settings import ClusterSettings, Settings, StorageSettings
-from objstore.drives.discovery import discover_directories
-from objstore.drives.startup_plan import decide
+from objstore.drive_management.startup.discovery import discover_directories
+from objstore.drive_management.startup.plan import decide
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
+from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
 from tests.kit.machines.old_stores import unpack_store
 

@@ -11,9 +11,13 @@ from pathlib import Path
 import objstore
 from objstore.cluster.peers import handshake as greeting
 from objstore.cluster.peers import peer
-from objstore.drives import monitor as drive_watch
-from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
-from objstore.membership.control import removal
+from objstore.drive_management.monitoring import monitor as drive_watch
+from objstore.drive_management.monitoring.degraded import (
+    Availability,
+    degraded_state,
+    unavailable_reason,
+)
+from objstore.etcd import removal
 from objstore.model.objects import Scheme
 from tests.kit.fakes.peer_nodes import node
 

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import msgspec
 
-from objstore.clock import SystemClock
 from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.config.root_keys import KeyOrigin, RootKeys
@@ -17,10 +16,11 @@ from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.stores import CatalogStore
 from objstore.model.instant import Instant
 from objstore.observability.metrics import Metrics
+from objstore.operating_system.clock import SystemClock
 from objstore.server.gateway.build import GatewayParts, open_gateway
-from objstore.service.lost_data import LostData
+from objstore.service.object_data.lost_data import LostData
 from objstore.service.ports import Ids
-from objstore.service.writes_in_flight import WritesInFlight
+from objstore.service.quotas.writes_in_flight import WritesInFlight
 from tests.kit.catalogues.commands import bucket_record
 
 

@@ -9,7 +9,7 @@ import pytest
 from objstore.config.settings import Settings
 from objstore.model.errors import InvariantError
 from objstore.observability.metrics import Metrics
-from objstore.s3.operations import OPERATIONS
+from objstore.s3.routing.operations import OPERATIONS
 from objstore.server.gateway.services import Services
 
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from objstore.clock import SystemClock
 from objstore.model.errors import InvariantError
+from objstore.operating_system.clock import SystemClock
 from objstore.server.http.head import HeadDate, render_error, render_head
 
 DATE = HeadDate(SystemClock())

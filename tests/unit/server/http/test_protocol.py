@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.server.http.exchange import BodyEnd
 from objstore.server.http.protocol import DRAIN_BYTES_MAX, HEAD_BYTES_MAX, LINGER_S
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from objstore.s3.hosts import HostNames
+from objstore.s3.routing.hosts import HostNames
 from objstore.server.http.startup_gate import StartupGate
 
 

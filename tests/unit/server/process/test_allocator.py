@@ -39,7 +39,7 @@ def test_freed_memory_is_not_fetched_again():
 
 
 def test_c_library_without_mallopt_is_left_unchanged(monkeypatch):
-    monkeypatch.setattr("objstore.machine.memory.C_LIBRARY", object())
+    monkeypatch.setattr("objstore.operating_system.machine.memory.C_LIBRARY", object())
     assert keep_freed_memory() is False
 
 

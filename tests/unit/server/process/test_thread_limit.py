@@ -7,8 +7,8 @@ from concurrent.futures import wait
 
 import pytest
 
-from objstore.machine import ThreadPool
 from objstore.model.startup import StartupError
+from objstore.operating_system.machine import ThreadPool
 from objstore.server.process.resource_limits import require_threads
 
 

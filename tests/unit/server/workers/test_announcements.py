@@ -6,7 +6,7 @@ import anyio
 
 from objstore.model.names import CanonicalId
 from objstore.server.workers.announcements import AnnouncedWrites, register_announcements
-from objstore.service.writes_in_flight import WritesInFlight
+from objstore.service.quotas.writes_in_flight import WritesInFlight
 from tests.kit.fakes.router_client import RouterClient, router_with
 
 ANN = CanonicalId("a" * 64)

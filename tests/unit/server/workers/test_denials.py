@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import anyio
 
-from objstore.iam.denials import DenialLog, Refused
+from objstore.iam.authorization.denials import DenialLog, Refused
 from objstore.model.instant import Instant
 from objstore.rpc.router import Router
 from objstore.server.workers.denials import gather_from_main, gather_from_nodes, gather_from_workers

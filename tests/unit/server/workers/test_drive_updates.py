@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from objstore.drives.directories import DataDirectories
-from objstore.drives.published import PublishedDirectory, published_directories
+from objstore.drive_management.directories import DataDirectories
+from objstore.drive_management.published import PublishedDirectory, published_directories
 from objstore.model.instant import Instant
 from objstore.server.workers.drive_updates import FollowedDirectories, register_drive_failures
 from objstore.storage.offline_drive import OfflineDrive

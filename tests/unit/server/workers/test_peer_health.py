@@ -7,13 +7,13 @@ from dataclasses import replace
 
 import pytest
 
-from objstore.clock import SystemClock
 from objstore.cluster.failure_detector import Health
 from objstore.cluster.peers.peer import BEAT, Beat
 from objstore.cluster.peers.peers import Peers
+from objstore.operating_system.clock import SystemClock
 from objstore.rpc.router import Router
+from objstore.runtime.tasks import background
 from objstore.server.workers.peer_health import follow_peer_health, register_peer_health
-from objstore.tasks import background
 from tests.kit.fakes.peer_nodes import listening, node
 from tests.kit.fakes.router_client import RouterClient
 from tests.kit.waiting import until

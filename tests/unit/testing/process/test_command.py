@@ -6,8 +6,8 @@ import gc
 import os
 from types import SimpleNamespace
 
-from objstore import machine
 from objstore.config.settings import build_settings
+from objstore.operating_system import machine
 from objstore.testing.process import command
 from objstore.testing.process.command import with_connection_limit
 

@@ -7,11 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
 from objstore.model.instant import MS_PER_DAY
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
+from objstore.operating_system.clock import SystemClock
 from objstore.testing.process import signature_time
 from objstore.testing.process.control import ControlHandler
 from objstore.testing.process.controlled_clock import ControlledClock

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from objstore import machine
+from objstore.operating_system import machine
 from objstore.testing.process.owner_link import OwnerLink
 from objstore.testing.server_link import ServerLink
 

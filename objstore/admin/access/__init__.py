@@ -1,0 +1,1 @@
+"""Admin API operations on identities, keys, policies and share links."""

@@ -1,0 +1,1 @@
+"""Admin API operations that protect data: backups, snapshots, restores and master keys."""

@@ -1,0 +1,1 @@
+"""Admin API operations on bucket replication, outbound targets and imports."""

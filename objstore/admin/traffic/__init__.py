@@ -1,0 +1,1 @@
+"""Admin API operations on client load and rate limits."""

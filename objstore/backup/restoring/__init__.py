@@ -1,0 +1,1 @@
+"""The restore of a backup into empty directories."""

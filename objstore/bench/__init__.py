@@ -1,0 +1,1 @@
+"""The load generator behind `objstore-node bench`. DESIGN.md describes its decisions and invariants."""

@@ -1,1 +1,0 @@
-"""The etcd backend of a cluster's control store: client, adapter and managed etcd members."""

@@ -1,0 +1,1 @@
+"""The etcd client, and the control store that is built on it."""

@@ -1,0 +1,308 @@
+"""Synchronization of the etcd mirror with its peers, so that a revocation reaches every node that serves.
+
+Heartbeats report the position of each mirror. A node that is behind a peer fetches the changes from that peer: at once if it is
+not following etcd, otherwise after `LAG_S`. If it is still behind after `BEHIND_S`, it stops serving until it has caught up. At
+startup there is no such grace period. A node that cannot reach etcd also forwards its writes and lookups to a peer that can.
+
+Mirrors are never copied across a recovery, because a node's etcd member learns from the mirror whether it is obsolete.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, Protocol
+
+import structlog
+
+from objstore.cluster.control.problems import BEHIND, ETCD_UNREACHABLE, public_error
+from objstore.cluster.control.store import Item
+from objstore.cluster.peers.peer import BEAT
+from objstore.etcd.mirror.etcd_mirror import EtcdMirror, Relay
+from objstore.etcd.mirror.messages import Cursor, EtcdCall, Link, Position, Update
+from objstore.etcd.mirror.repair import ControlRepair
+from objstore.model.errors import ObjstoreError, OtherCluster, Unavailable
+from objstore.model.names import NodeId
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import SizedMethod
+from objstore.rpc.router import Router
+from objstore.runtime.tasks import Pacer, TaskScope, gather
+
+__all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync", "await_current"]
+
+LAG_S: Final = 1.0
+BEHIND_S: Final = 10.0
+_TICK_S: Final = 0.2
+_RETRY_S: Final = 2.0
+_FETCHES_MAX: Final = 2
+"""A second fetch from another peer covers one that hangs."""
+_FIRST_BEAT_S: Final = 2.0
+_POLL_S: Final = 0.02
+
+UPDATES: Final = SizedMethod[Cursor, Update]("control.updates", 30.0)
+"""Returns what the caller's mirror lacks."""
+FORWARD: Final = SizedMethod[tuple[Cursor, EtcdCall], Item | None]("control.forward", 10.0)
+"""Sends a call to etcd for a node that cannot reach it."""
+
+_log = structlog.get_logger("objstore.control")
+
+
+class MirrorPeer(RemoteNode, Protocol):
+    """A peer, and the position from its last heartbeat."""
+
+    control_position: tuple[int, ...]
+
+
+@dataclass
+class _Lag:
+    """A position that a peer has reported and this node has not reached."""
+
+    position: Position
+    since_s: float
+
+
+async def await_current(mirror: EtcdMirror) -> None:
+    """Delay a start while the mirror is behind, so that the node serves requests as soon as it announces that it is ready.
+
+    The wait is bounded, because an operator needs the node's status to find out why it stays behind.
+    """
+    with suppress(TimeoutError):
+        async with asyncio.timeout(BEHIND_S):
+            while mirror.is_behind:  # noqa: ASYNC110 - the flag has no event
+                await asyncio.sleep(_POLL_S)
+
+
+class PeerSync:
+    """Runs a mirror, and keeps it up to date with the mirrors of its peers."""
+
+    def __init__(
+        self,
+        mirror: EtcdMirror,
+        peers: Sequence[MirrorPeer],
+        repairer: ControlRepair,
+        is_alive: Callable[[NodeId], bool],
+    ) -> None:
+        """`is_alive` is the failure detector's verdict: a peer that hangs stays connected for several seconds."""
+        self._is_alive = is_alive
+        self._mirror = mirror
+        self._peers = peers
+        self._repairer = repairer
+        self._lags: dict[str, _Lag] = {}
+        self._settled: dict[str, Position] = {}
+        """By address: a position that is higher than the local one, but has nothing new."""
+        self._fetching: set[str] = set()
+        self._retry_at_s: dict[str, float] = {}
+        self._load_at_s: float | None = None
+        """When a start stops waiting for etcd and uses a peer instead; None before the first comparison."""
+        self._group: asyncio.TaskGroup | None = None
+        mirror.find_relay = self.find_relay
+        mirror.is_behind = True
+
+    def register(self, router: Router) -> None:
+        router.register(UPDATES, self._mirror.updates_after)
+        router.register(FORWARD, self._execute)
+
+    async def run(self) -> None:
+        """Follow etcd and the peers until cancelled."""
+        try:
+            loops = TaskScope("control_task_failed").add(self._repair_own)
+            loops.add(self._follow, may_return=True)
+            async with loops, asyncio.TaskGroup() as self._group:
+                if self._load_at_s is None:
+                    await self._compare_first()
+                pacer = Pacer(self._mirror.changes)
+                while True:
+                    self._tick()
+                    await pacer.pause(
+                        _TICK_S, is_quiet=self._mirror.is_following and not self._lags
+                    )
+        except Exception:
+            self._mirror.is_behind = True  # No revocation would arrive any more.
+            raise
+        finally:
+            self._group = None
+
+    async def _follow(self) -> None:
+        """Follow etcd until the drive fails. Another cluster's etcd goes away when its nodes get their original volumes back."""
+        await self._mirror.follow()
+        while isinstance(self._mirror.problem, OtherCluster):
+            await asyncio.sleep(_RETRY_S)
+            self._mirror.reconnect()
+            await self._mirror.follow()
+
+    async def _compare_first(self) -> None:
+        """Get the positions of the peers without waiting for a heartbeat. Any lag counts as overdue."""
+        beats, _ = await BEAT.broadcast(self._peers, None, timeout_s=_FIRST_BEAT_S)
+        for peer, beat in beats.items():
+            peer.control_position = beat.control_position
+        now_s = asyncio.get_running_loop().time()
+        self._note_lags(now_s - BEHIND_S)
+        self._load_at_s = now_s + LAG_S
+
+    async def poll_peers(self, changed: asyncio.Event) -> None:
+        """After each change, learn that the peers have it without waiting for their heartbeats. Runs until cancelled."""
+
+        async def poll(peer: MirrorPeer, wanted: Position) -> None:
+            with suppress(ObjstoreError, TimeoutError):
+                async with asyncio.timeout(_TICK_S):
+                    while Position.of(peer.control_position).order < wanted.order:
+                        peer.control_position = (await BEAT.call(peer, None)).control_position
+                        self._mirror.changes.notify()
+                        await asyncio.sleep(_POLL_S)
+
+        while await changed.wait():
+            changed.clear()
+            await gather(poll(p, self._mirror.position) for p in self._peers if self._is_online(p))
+
+    def _tick(self) -> None:
+        now_s, mirror = asyncio.get_running_loop().time(), self._mirror
+        self._note_lags(now_s)
+        for peer in self._peers:
+            lag = self._lags.get(peer.address)
+            if lag is not None and self._is_due(lag, now_s) and self._start_fetch(peer):
+                break
+        is_waiting = not mirror.loaded.is_set() and now_s >= (self._load_at_s or 0.0)
+        if is_waiting and (relay := self._relay_peer()) is not None:
+            self._start_fetch(relay)
+        is_overdue = any(now_s - lag.since_s >= BEHIND_S for lag in self._lags.values())
+        is_behind = is_overdue or (self._repairer.has_conflicts and not mirror.is_following)
+        if is_behind and not mirror.is_behind:
+            _log.error("control_mirror_behind", peers=sorted(self._lags), cause=BEHIND)
+        elif mirror.is_behind and not is_behind:
+            _log.info("control_mirror_current")
+        mirror.is_behind = is_behind
+
+    def _is_due(self, lag: _Lag, now_s: float) -> bool:
+        """Delay a fetch while etcd may still deliver the change, or while a diverged peer may still repair etcd itself."""
+        if not self._mirror.position.revision and now_s < (self._load_at_s or 0.0):
+            return False  # A blank mirror takes its cluster from etcd, if that responds.
+        waits = self._mirror.is_following or lag.position.link == Link.DIVERGED
+        return not waits or now_s - lag.since_s >= LAG_S
+
+    def _note_lags(self, now_s: float) -> None:
+        lags = {}
+        has_source = self._mirror.is_following or self.find_relay() is not None
+        for peer in self._peers:
+            position = Position.of(peer.control_position)
+            # Changes that only an offline peer has are unavailable, so waiting for them would never end.
+            if self._has_news(peer, position) and (self._is_online(peer) or not has_source):
+                lag = self._lags.get(peer.address)
+                is_open = lag is not None and self._has_news(peer, lag.position)
+                lags[peer.address] = lag if lag is not None and is_open else _Lag(position, now_s)
+        self._lags = lags
+
+    def _is_online(self, peer: MirrorPeer) -> bool:
+        return peer.is_connected and self._is_alive(peer.node_id)
+
+    def _has_news(self, peer: MirrorPeer, position: Position) -> bool:
+        own = self._mirror.position
+        settled = self._settled.get(peer.address, Position())
+        is_checked = settled.order == position.order and position.link != Link.DIVERGED
+        if is_checked or settled == position or not position.revision:
+            return False
+        if not own.revision:  # While etcd is lost, a recovery must see that this mirror is blank.
+            return position.link == Link.FOLLOWING
+        return position.order > own.order or (position.link == Link.DIVERGED and position != own)
+
+    def _start_fetch(self, peer: MirrorPeer) -> bool:
+        """Fetch from a peer in the background. Return False if it is offline, busy, or has just failed."""
+        address, loop = peer.address, asyncio.get_running_loop()
+        is_free = address not in self._fetching and len(self._fetching) < _FETCHES_MAX
+        is_rested = loop.time() >= self._retry_at_s.get(address, 0.0)
+        if self._group is None or not (self._is_online(peer) and is_free and is_rested):
+            return False
+
+        def finish(fetch: asyncio.Task[bool]) -> None:
+            self._fetching.remove(address)
+            if fetch.cancelled() or fetch.exception() or not fetch.result():
+                self._retry_at_s[address] = loop.time() + _RETRY_S
+
+        self._fetching.add(address)
+        self._group.create_task(self._fetch(peer)).add_done_callback(finish)
+        return True
+
+    async def _fetch(self, peer: MirrorPeer) -> bool:
+        """Return whether the mirror now has all changes that the peer had."""
+        mirror, position = self._mirror, Position.of(peer.control_position)
+        is_rebuilt = mirror.position.revision and position.recoveries > mirror.position.recoveries
+        if is_rebuilt or mirror.awaits_rebuild:
+            mirror.raise_fence(position.recoveries)
+            return False
+        cursor = mirror.cursor()
+        try:
+            diverged = await mirror.apply(
+                cursor, await UPDATES.call(peer, cursor, framed_bytes_max=0)
+            )
+            if diverged is not None and not (
+                mirror.is_following and await self._repairer.repair(diverged)
+            ):
+                return False
+        except OtherCluster:
+            self._settled[peer.address] = position
+            return False
+        except ObjstoreError as error:
+            _log.warning("control_updates_failed", peer=peer.address, cause=str(error))
+            return False
+        self._settled[peer.address] = position
+        self._lags.pop(peer.address, None)
+        if position.link == Link.FOLLOWING:
+            mirror.loaded.set()
+        return True
+
+    async def _repair_own(self) -> None:
+        pacer = Pacer(self._mirror.changes)
+        while True:
+            await pacer.pause(_TICK_S, is_quiet=self._mirror.is_following)
+            if self._mirror.position.link != Link.DIVERGED:
+                continue
+            with suppress(Unavailable):  # The repairer has logged it.
+                if await self._repairer.repair(self._mirror.dump()):
+                    self._mirror.reconnect()
+            await asyncio.sleep(_RETRY_S)
+
+    # --- forwarding
+
+    def find_relay(self) -> Relay | None:
+        """Return a function that sends a call through a peer, if any peer is following etcd."""
+        peer = self._relay_peer()
+        return None if peer is None else partial(self._forward, peer)
+
+    def _relay_peer(self) -> MirrorPeer | None:
+        own = self._mirror.position
+        positions = {peer: Position.of(peer.control_position) for peer in self._peers}
+        usable = [
+            peer
+            for peer, position in positions.items()
+            if self._is_online(peer)
+            and position.link == Link.FOLLOWING
+            and position.generation == own.generation
+            and position.revision
+            and own.revision
+        ]
+        return max(usable, key=positions.__getitem__, default=None)
+
+    async def _forward(self, peer: MirrorPeer, call: EtcdCall) -> Item | None:
+        try:
+            item = await FORWARD.call(peer, (self._mirror.cursor(), call), framed_bytes_max=0)
+        except Unavailable as error:
+            if "component" in error.detail:
+                raise
+            raise public_error(ETCD_UNREACHABLE) from error
+        if call.operation == "get":
+            return item
+        # A task of its own, because cancelling the request must not interrupt a write to the mirror.
+        fetch = None if self._group is None else self._group.create_task(self._fetch(peer))
+        if fetch is not None:
+            await asyncio.wait([fetch])
+        if fetch is None or fetch.cancelled() or not fetch.result():
+            raise public_error(ETCD_UNREACHABLE)
+        return item
+
+    async def _execute(self, request: tuple[Cursor, EtcdCall]) -> Item | None:
+        cursor, call = request
+        if not self._mirror.shares_history(cursor):
+            raise Unavailable("the two mirrors have different histories")
+        return await self._mirror.execute(call)

@@ -1,0 +1,1 @@
+"""The recovery of etcd from the mirrors, after it has lost its majority or was rolled back."""

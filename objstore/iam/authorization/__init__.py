@@ -1,0 +1,1 @@
+"""The authorization of IAM requests, and the explanations of denials."""

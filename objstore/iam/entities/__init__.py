@@ -1,0 +1,1 @@
+"""IAM actions on accounts, users, groups, roles and policies."""

@@ -1,0 +1,1 @@
+"""OIDC providers, and the verification of their tokens."""

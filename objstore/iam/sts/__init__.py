@@ -1,0 +1,1 @@
+"""The STS actions, and the temporary credentials that they issue."""

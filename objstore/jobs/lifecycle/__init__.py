@@ -1,0 +1,1 @@
+"""The jobs that expire objects, change their storage class and abort idle uploads."""

@@ -1,0 +1,1 @@
+"""The jobs that maintain master keys, LDAP users and share links."""

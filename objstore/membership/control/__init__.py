@@ -1,1 +1,0 @@
-"""The control store of a cluster node: its mirror, its etcd member, its serving lease, and the rebuild of a lost etcd."""

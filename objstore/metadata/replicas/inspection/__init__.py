@@ -1,0 +1,1 @@
+"""Reads of catalog files from outside a server, for checks and backups."""

@@ -1,0 +1,1 @@
+"""The choice of each partition's leader and members."""

@@ -1,0 +1,1 @@
+"""Lookups in the replicas of a standalone store."""

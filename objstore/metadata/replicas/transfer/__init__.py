@@ -1,0 +1,1 @@
+"""The transport of messages and partition images between replicas."""

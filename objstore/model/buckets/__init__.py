@@ -1,0 +1,1 @@
+"""The stored configurations of a bucket."""

@@ -1,0 +1,1 @@
+"""S3's checksum algorithms, and the computation and combination of digests."""

@@ -1,0 +1,1 @@
+"""Lifecycle rules, and their evaluation for a version or an upload."""

@@ -1,0 +1,1 @@
+"""The figures and results that the store reports to operators."""

@@ -1,0 +1,1 @@
+"""The authorization of S3 requests by policies and ACLs."""

@@ -1,0 +1,1 @@
+"""Browser form uploads (POST Object)."""

@@ -1,0 +1,1 @@
+"""The small parsers and formatters that many operations share."""

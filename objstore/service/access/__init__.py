@@ -1,0 +1,1 @@
+"""The identity of a caller, and the authorization of its request."""

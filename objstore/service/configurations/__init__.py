@@ -1,0 +1,1 @@
+"""The storage of bucket configurations, and their propagation to the catalog."""

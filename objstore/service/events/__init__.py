@@ -1,0 +1,1 @@
+"""Bucket events: the change log, the change feed, notifications and event streams."""

@@ -1,0 +1,1 @@
+"""Object operations: put, get, delete, copy, rename, list, and the changes of an object's attributes."""

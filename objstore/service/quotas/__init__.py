@@ -1,0 +1,1 @@
+"""Bucket quotas and account quotas."""

@@ -1,0 +1,1 @@
+"""The request side of bucket replication and import: rules, status, and the versions that arrive from another store."""

@@ -1,0 +1,1 @@
+"""Outbound targets, to which the store sends events and replicas."""

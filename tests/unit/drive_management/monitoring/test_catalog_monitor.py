@@ -1,0 +1,47 @@
+"""The health monitor of an unreplicated catalog's directory, on which readiness depends."""
+
+from __future__ import annotations
+
+import asyncio
+
+from objstore.drive_management.monitoring.catalog_monitor import CatalogDriveMonitor
+from objstore.model.errors import DriveUnavailable
+
+
+class Drive:
+    """A fake drive that can go offline."""
+
+    is_online = True
+    is_disabled = False
+    failure = "sync failed"
+
+    async def ping(self):
+        if not self.is_online:
+            raise DriveUnavailable("gone")
+
+
+def test_offline_directory_is_reported_offline_until_it_responds_again():
+    """No restart is needed."""
+
+    async def story():
+        drive, other = Drive(), Drive()
+        watch = CatalogDriveMonitor(drive, [other], on_fatal=None)
+        said = [(watch.is_online, watch.others_offline)]
+        for drive.is_online, other.is_online in ((True, False), (False, True), (True, True)):
+            await watch.work()
+            said.append((watch.is_online, watch.others_offline))
+        return said
+
+    assert asyncio.run(story()) == [(True, 0), (True, 1), (False, 0), (True, 0)]
+
+
+def test_failed_fsync_on_the_catalog_drive_ends_the_process():
+    """The drive rejects all further operations, so the server could not serve anything."""
+
+    async def story():
+        drive, ended = Drive(), []
+        drive.is_disabled = True
+        await CatalogDriveMonitor(drive, on_fatal=ended.append).work()
+        return ended
+
+    assert [str(error) for error in asyncio.run(story())] == ["sync failed"]
