@@ -26,7 +26,7 @@ from objstore.setup.file import Setup
 from objstore.setup.plan import Plan
 from objstore.setup.problems import SetupConflict
 from objstore.setup.runner import OutdatedSetup, SetupRunner, failure_of
-from objstore.setup.store import Store
+from objstore.setup.store_services import StoreServices
 
 __all__ = ["apply_at_start", "setup_runner"]
 
@@ -52,7 +52,7 @@ def setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
         is_configured = any(account_id_of(account_named(name)) == account_id for name in names)
         return is_configured or gateway.directory.account_numbered(account_id) is not None
 
-    store = Store(
+    store = StoreServices(
         root=root,
         call=call,
         handlers=services.handlers(),

@@ -34,8 +34,8 @@ from objstore.s3.objects.tagging import tag_set_of
 from objstore.s3.syntax import xml
 from objstore.service.reports.inventory import require_format
 from objstore.service.snapshots.schedules import Schedule, check_schedules
-from objstore.setup import schema, values
-from objstore.setup.store import Store
+from objstore.setup import quantities, schema
+from objstore.setup.store_services import StoreServices
 
 _MINIMUM_SIZE: Final = "TransitionDefaultMinimumObjectSize"
 _COMPRESSION: Final = {
@@ -58,11 +58,11 @@ class Setting(NamedTuple):
 
     parse: Callable[[Any], Any]
     show: Callable[[Any], Any]
-    read: Callable[[Store, BucketRecord], Awaitable[Any]]
-    write: Callable[[Store, BucketRecord, Any], Awaitable[object]]
+    read: Callable[[StoreServices, BucketRecord], Awaitable[Any]]
+    write: Callable[[StoreServices, BucketRecord, Any], Awaitable[object]]
 
 
-async def read_setting(store: Store, bucket: BucketRecord, name: str) -> Any:
+async def read_setting(store: StoreServices, bucket: BucketRecord, name: str) -> Any:
     row = SETTINGS[name]
     return getattr(bucket, row.name) if isinstance(row, Field) else await row.read(store, bucket)
 
@@ -110,7 +110,7 @@ def _configuration(subresource: str) -> Field | Setting:
     if kind.field:
         return Field(parse, show, kind.field)
 
-    async def write(store: Store, bucket: BucketRecord, value: Any) -> None:
+    async def write(store: StoreServices, bucket: BucketRecord, value: Any) -> None:
         request = Configuration(kind, value)
         if kind is NOTIFICATION:  # A target that is down must not stop a server's start.
             request = NotificationRequest(kind, value, skips_validation=True)
@@ -136,12 +136,12 @@ def _show_inventories(found: dict[str, Inventory]) -> list[Any]:
     return [_show(INVENTORY_DOCUMENT, found[name]) for name in sorted(found)]
 
 
-async def _read_inventories(store: Store, bucket: BucketRecord) -> dict[str, Inventory]:
+async def _read_inventories(store: StoreServices, bucket: BucketRecord) -> dict[str, Inventory]:
     return {one.inventory.id: one.inventory for one in await store.inventories.states(bucket)}
 
 
 async def _write_inventories(
-    store: Store, bucket: BucketRecord, new: dict[str, Inventory] | None
+    store: StoreServices, bucket: BucketRecord, new: dict[str, Inventory] | None
 ) -> None:
     for name in (await _read_inventories(store, bucket)).keys() - (new or {}):
         await store.inventories.delete_inventory(store.call(bucket), InventoryInput(name))
@@ -161,30 +161,30 @@ def _show_compression(setting: CompressionSetting) -> str:
     return next((name for name, one in _COMPRESSION.items() if one == setting), "off")
 
 
-async def _read_versioning(store: Store, bucket: BucketRecord) -> str:
+async def _read_versioning(store: StoreServices, bucket: BucketRecord) -> str:
     return (await store.registry.versioning.get(bucket, store.directory.now())).value
 
 
-async def _write_versioning(store: Store, bucket: BucketRecord, state: str) -> None:
+async def _write_versioning(store: StoreServices, bucket: BucketRecord, state: str) -> None:
     request = PutBucketVersioningInput(bucket.name, Versioning(state))
     await store.buckets.put_bucket_versioning(store.call(bucket), request)
 
 
-async def _read_window(store: Store, bucket: BucketRecord) -> int:
+async def _read_window(store: StoreServices, bucket: BucketRecord) -> int:
     window = await store.windows.read(bucket)
     return window.confirmed_s if window else 0
 
 
-async def _write_window(store: Store, bucket: BucketRecord, seconds: int | None) -> None:
+async def _write_window(store: StoreServices, bucket: BucketRecord, seconds: int | None) -> None:
     await store.windows.write(bucket, seconds or 0)
 
 
-async def _read_feed(store: Store, bucket: BucketRecord) -> int:
+async def _read_feed(store: StoreServices, bucket: BucketRecord) -> int:
     feed = await store.configurations.read(bucket, CHANGE_FEED)
     return feed.retention_s if feed and not feed.until else 0
 
 
-async def _write_feed(store: Store, bucket: BucketRecord, seconds: int | None) -> None:
+async def _write_feed(store: StoreServices, bucket: BucketRecord, seconds: int | None) -> None:
     feed = FeedSettings(seconds) if seconds else None
     await store.configurations.write(bucket, CHANGE_FEED, feed, store.directory.now())
 
@@ -193,7 +193,7 @@ def _parse_schedules(declared: dict[str, schema.Schedule]) -> dict[str, Schedule
     found = {}
     for name, one in declared.items():
         check_schedule_name(name)
-        every_s = values.parse_seconds(one.every, 366 * values.DAY_S)
+        every_s = quantities.parse_seconds(one.every, 366 * quantities.DAY_S)
         if not every_s or every_s % 60:
             raise ValueError(f"{name}.every must be whole minutes")
         found[name] = Schedule(name, every_s, one.keep)
@@ -207,12 +207,12 @@ def _show_schedules(found: dict[str, Schedule]) -> dict[str, schema.Schedule]:
     }
 
 
-async def _read_schedules(store: Store, bucket: BucketRecord) -> dict[str, Schedule]:
+async def _read_schedules(store: StoreServices, bucket: BucketRecord) -> dict[str, Schedule]:
     return {one.name: one for one in await store.schedules.read(bucket)}
 
 
 async def _write_schedules(
-    store: Store, bucket: BucketRecord, new: dict[str, Schedule] | None
+    store: StoreServices, bucket: BucketRecord, new: dict[str, Schedule] | None
 ) -> None:
     old, new = await _read_schedules(store, bucket), new or {}
     for name in old.keys() - new:
@@ -225,15 +225,17 @@ async def _write_schedules(
 SETTINGS: Final[dict[str, Field | Setting]] = {
     "versioning": Setting(str, str, _read_versioning, _write_versioning),
     "tags": Field(_parse_tags, lambda tags: dict(sorted(tags)), "tags"),
-    "quota": Field(values.parse_quota, values.show_quota, "quota"),
-    "limit": Field(values.parse_limit, values.show_limit, "rate_limit"),
+    "quota": Field(quantities.parse_quota, quantities.show_quota, "quota"),
+    "limit": Field(quantities.parse_limit, quantities.show_limit, "rate_limit"),
     "compression": Field(_COMPRESSION.get, _show_compression, "compression"),
-    "restore_window": Setting(values.parse_seconds, format_duration, _read_window, _write_window),
-    "change_feed": Setting(values.parse_seconds, format_duration, _read_feed, _write_feed),
+    "restore_window": Setting(
+        quantities.parse_seconds, format_duration, _read_window, _write_window
+    ),
+    "change_feed": Setting(quantities.parse_seconds, format_duration, _read_feed, _write_feed),
     "snapshot_schedules": Setting(
         _parse_schedules, _show_schedules, _read_schedules, _write_schedules
     ),
-    "policy": Field(lambda document: values.compact(document).encode(), json.loads, "policy"),
+    "policy": Field(lambda document: quantities.compact(document).encode(), json.loads, "policy"),
     "public_access_block": _configuration("publicAccessBlock"),
     "ownership_controls": _configuration("ownershipControls"),
     "cors": _configuration("cors"),

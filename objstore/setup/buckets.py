@@ -23,14 +23,14 @@ from objstore.s3.configurations import KINDS
 from objstore.s3.inputs import CreateBucketInput
 from objstore.service.pitr.records import RestoreRecords
 from objstore.setup import schema
-from objstore.setup.bucket_review import review_bucket
 from objstore.setup.bucket_settings import SETTINGS, Field, Setting, read_setting, show_settings
+from objstore.setup.bucket_warnings import review_bucket
+from objstore.setup.iam_records import IamRecords
+from objstore.setup.overwritten_values import OverwrittenValues
 from objstore.setup.plan import Plan, SetupChange, SetupDifference, Stage, Step, differences
 from objstore.setup.problems import Conflict, cause_of
-from objstore.setup.records import Records
-from objstore.setup.store import Store
-from objstore.setup.takeovers import Takeovers
-from objstore.setup.values import compact
+from objstore.setup.quantities import compact
+from objstore.setup.store_services import StoreServices
 
 _KEPT: Final = frozenset({"versioning", "object_lock", "restore_window"})
 """These stay when they leave the file. They cannot be removed, or their removal deletes data."""
@@ -47,11 +47,11 @@ class BucketPlanner:
 
     def __init__(
         self,
-        store: Store,
+        store: StoreServices,
         buckets: dict[str, schema.Bucket],
         plan: Plan,
-        identities: Records,
-        takeovers: Takeovers,
+        identities: IamRecords,
+        takeovers: OverwrittenValues,
     ) -> None:
         self._store, self._buckets, self._plan = store, buckets, plan
         self._identities, self._takeovers = identities, takeovers

@@ -13,8 +13,8 @@ from objstore.iam.state.principals import PrincipalIds
 from objstore.iam.state.records import Kind
 from objstore.model.buckets.warehouse import is_warehouse
 from objstore.setup.bucket_settings import SETTINGS, read_setting, show_settings
-from objstore.setup.records import SECTIONS, Records
-from objstore.setup.store import Store
+from objstore.setup.iam_records import SECTIONS, IamRecords
+from objstore.setup.store_services import StoreServices
 
 _TABLES: Final = (
     "tags",
@@ -27,7 +27,7 @@ _TABLES: Final = (
 )
 
 
-async def export_setup(store: Store) -> tuple[dict[str, Any], list[str]]:
+async def export_setup(store: StoreServices) -> tuple[dict[str, Any], list[str]]:
     """Return the file as JSON, and what the store has that a file cannot declare."""
     omitted = [f"the target {one.name}" for one in await store.targets.list()]
     omitted += [
@@ -39,7 +39,7 @@ async def export_setup(store: Store) -> tuple[dict[str, Any], list[str]]:
         store.directory.ldap.attached(account)
     )
     file, variables = {"buckets": await _buckets(store, omitted)}, set[str]()
-    records = await Records.read(store)
+    records = await IamRecords.read(store)
     for (kind, _), record in records.items.items():
         is_external = (
             kind is Kind.SERVICE_ACCOUNT
@@ -60,7 +60,7 @@ async def export_setup(store: Store) -> tuple[dict[str, Any], list[str]]:
     return file, omitted
 
 
-async def _buckets(store: Store, omitted: list[str]) -> dict[str, Any]:
+async def _buckets(store: StoreServices, omitted: list[str]) -> dict[str, Any]:
     buckets, principals = {}, PrincipalIds(store.directory)
     async for bucket in store.registry.scan():
         if bucket.owner != store.root.identity.canonical_id:

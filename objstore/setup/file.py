@@ -68,7 +68,7 @@ class Setup:
 
 
 class SetupForTests(Setup):
-    """The setup of a test server, which may lack whatever the file expects from its store (`stand_ins`)."""
+    """The setup of a test server, which may lack whatever the file expects from its store (`adaptation_for_tests`)."""
 
 
 def made_up_secret(access_key: str) -> str:

@@ -30,8 +30,11 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.objects import Tags
 from objstore.setup import schema
 from objstore.setup.file import Setup
+from objstore.setup.iam_records import DENY_ALL, SECTIONS, IamRecords
+from objstore.setup.identity_restoration import RestorationPlanner
 from objstore.setup.ledger import Ledger
 from objstore.setup.narrowing import Narrowing
+from objstore.setup.overwritten_values import OverwrittenValues
 from objstore.setup.plan import (
     KeyPair,
     Plan,
@@ -42,12 +45,9 @@ from objstore.setup.plan import (
     differences,
 )
 from objstore.setup.problems import Conflict
-from objstore.setup.records import DENY_ALL, SECTIONS, Records
-from objstore.setup.returns import Returns
-from objstore.setup.set_aside import SetAside
-from objstore.setup.store import Store
-from objstore.setup.takeovers import Takeovers
-from objstore.setup.values import compact, parse_limit
+from objstore.setup.quantities import compact, parse_limit
+from objstore.setup.removed_identities import RemovedIdentities
+from objstore.setup.store_services import StoreServices
 
 _KEY_HOLDERS: Final = (Kind.USER, Kind.SERVICE_ACCOUNT)
 _SAFEGUARDS: Final = {
@@ -63,11 +63,11 @@ class IdentityPlanner:
 
     def __init__(
         self,
-        store: Store,
+        store: StoreServices,
         setup: Setup,
         plan: Plan,
-        before: Records,
-        set_aside: SetAside,
+        before: IamRecords,
+        set_aside: RemovedIdentities,
         ledger: Ledger,
     ) -> None:
         self._store, self._setup, self._plan, self._before = store, setup, plan, before
@@ -84,9 +84,9 @@ class IdentityPlanner:
         """The key pairs that were not revoked: those that are active, were set aside while active, or are new."""
         self._is_known_file = False
         self._handed_back: set[tuple[Kind, str]] = set()
-        self.after = Records(store, dict(before.items))
+        self.after = IamRecords(store, dict(before.items))
 
-    async def plan(self, takeovers: Takeovers) -> None:
+    async def plan(self, takeovers: OverwrittenValues) -> None:
         plan, before, after = self._plan, self._before, self.after
         plan.declared |= {SECTIONS[kind]: set(names) for kind, names in self._wanted.items()}
         self._note_takeovers(takeovers)
@@ -105,20 +105,20 @@ class IdentityPlanner:
         for account in returns.undeclared(before, after):
             after.items[Kind.SERVICE_ACCOUNT, account.name.lower()] = account
             entities.append((Kind.SERVICE_ACCOUNT, account.name, True))
-        names = Records(self._store, before.items | after.items)
+        names = IamRecords(self._store, before.items | after.items)
         entities += ((kind, name, True) for kind, name in sorted(self._handed_back, key=str))
         for kind, name, _ in entities:
             self._compare(kind, name, names)
             await asyncio.sleep(0)
-        returns.plan_copies(plan, Records(self._store, before.items | self._returning), after)
+        returns.plan_copies(plan, IamRecords(self._store, before.items | self._returning), after)
 
-    def _note_takeovers(self, takeovers: Takeovers) -> None:
+    def _note_takeovers(self, takeovers: OverwrittenValues) -> None:
         for kind, section in SECTIONS.items():
             for name in self._wanted[kind].keys() - self._plan.owned.get(section, set()):
                 if record := self._before.find(kind, name):
                     takeovers.add(f"{section}.{name}", CODECS[kind].encode(record))
 
-    def _hand_back(self, takeovers: Takeovers) -> Iterator[tuple[Kind, str]]:
+    def _hand_back(self, takeovers: OverwrittenValues) -> Iterator[tuple[Kind, str]]:
         """Give the records that the previous file has taken over their manual form. Keys that were revoked since stay so."""
         for kind, section in SECTIONS.items():
             owned = self._plan.owned.get(section, set())
@@ -138,11 +138,11 @@ class IdentityPlanner:
                     )
                     yield kind, name
 
-    async def _recall(self) -> Returns:
+    async def _recall(self) -> RestorationPlanner:
         """Find out what earlier runs have set aside, and which of the declared keys were revoked."""
         stored = self._plan.stored_keys
         unseen = await self._ledger.unseen({*self._setup.key_pairs()} - stored.keys())
-        returns = Returns(self._store, self._setup, self._set_aside, unseen)
+        returns = RestorationPlanner(self._store, self._setup, self._set_aside, unseen)
         self._returning = returns.declared(self._before)
         pairs = dict.fromkeys(unseen, True)
         for record in self._returning.values():
@@ -343,7 +343,7 @@ class IdentityPlanner:
     def _pair(self, key: AccessKey) -> KeyPair:
         return key.access_key, self._directory.unsealed(key) or ""
 
-    def _compare(self, kind: Kind, name: str, names: Records) -> None:
+    def _compare(self, kind: Kind, name: str, names: IamRecords) -> None:
         old, new = self._before.find(kind, name), self.after.find(kind, name)
         found = differences(names.show(kind, old), names.show(kind, new))
         secrets, pairs = dict(self._pairs(old).keys()), self._pairs(new)

@@ -10,7 +10,7 @@ from objstore.iam.entities.users import new_key
 from objstore.iam.state.directory import Directory
 from objstore.iam.state.records import AccessKey, Entity, ManagedPolicy, ServiceAccount
 from objstore.policy.intersection import intersection
-from objstore.setup.records import DENY_ALL, Records
+from objstore.setup.iam_records import DENY_ALL, IamRecords
 
 _ALLOW_ALL: Final = '{"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}'
 _INLINE_NAME: Final = "unfinished-setup"
@@ -20,8 +20,8 @@ class Narrowing(NamedTuple):
     """Narrows records between two states of an account."""
 
     directory: Directory
-    before: Records
-    after: Records
+    before: IamRecords
+    after: IamRecords
 
     def between(self, old: Any, new: Any) -> Any:
         if isinstance(old, ManagedPolicy):

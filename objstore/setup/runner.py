@@ -9,18 +9,18 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import ObjstoreError, UpgradeIncomplete
 from objstore.model.features import REVERSIBLE_STARTS, SETUP_FILES, Feature
 from objstore.model.instant import Instant
+from objstore.setup.adaptation_for_tests import SetupAdapter
 from objstore.setup.buckets import BucketPlanner
 from objstore.setup.file import Setup, SetupForTests
+from objstore.setup.iam_records import IamRecords
 from objstore.setup.identities import IdentityPlanner
 from objstore.setup.ledger import LastRun, Ledger, RunLock
+from objstore.setup.overwritten_values import OverwrittenValues
 from objstore.setup.plan import Plan, Stage
-from objstore.setup.policy_review import review_policies
+from objstore.setup.policy_warnings import review_policies
 from objstore.setup.problems import cause_of
-from objstore.setup.records import Records
-from objstore.setup.set_aside import SetAside
-from objstore.setup.stand_ins import StandIns
-from objstore.setup.store import Store
-from objstore.setup.takeovers import Takeovers
+from objstore.setup.removed_identities import RemovedIdentities
+from objstore.setup.store_services import StoreServices
 
 _OLDER_NODE: Final = "a node runs an older release; `objstore-node cluster status` shows which"
 
@@ -32,7 +32,7 @@ class OutdatedSetup(Exception):
 class SetupRunner:
     """Its methods raise `SetupError` before any change. A failed write raises its own error, which `failure_of` describes."""
 
-    def __init__(self, store: Store, node: str) -> None:
+    def __init__(self, store: StoreServices, node: str) -> None:
         """`node` is empty on a standalone server."""
         self.store, self._node = store, node
         self.ledger = Ledger(store.control, store.directory.sealer)
@@ -71,7 +71,7 @@ class SetupRunner:
 
     async def has_content(self, started_at: Instant) -> bool:
         """Return whether the store had anything to serve before this start."""
-        if (await self.ledger.last_run()).is_complete or (await Records.read(self.store)).items:
+        if (await self.ledger.last_run()).is_complete or (await IamRecords.read(self.store)).items:
             return True
         async for bucket in self.store.registry.scan():
             if bucket.created < started_at:
@@ -107,13 +107,13 @@ class SetupRunner:
         plan = Plan(last.owned, last.serial if last.is_complete else 0, is_unattended=is_unattended)
         if is_unattended and not setup.file.serial:
             plan.may_be_truncated = not await self.ledger.has_had(setup.file)
-        before = await Records.read(self.store)
-        set_aside = await SetAside.read(self.store)
-        takeovers = Takeovers(self.store, plan, last.file_digest)
+        before = await IamRecords.read(self.store)
+        set_aside = await RemovedIdentities.read(self.store)
+        takeovers = OverwrittenValues(self.store, plan, last.file_digest)
         await takeovers.read(self.ledger.digest(setup.file))
         if isinstance(setup, SetupForTests):
             plan.is_for_tests = True
-            setup = await StandIns(self.store, before, setup, plan.notes).applied()
+            setup = await SetupAdapter(self.store, before, setup, plan.notes).applied()
         identities = IdentityPlanner(self.store, setup, plan, before, set_aside, self.ledger)
         await identities.plan(takeovers)
         await BucketPlanner(

@@ -15,7 +15,7 @@ __all__ = ["ServerReports"]
 
 _SHOWN_BYTES = 10_000
 _UNDECLARED = "the file does not declare it"
-"""The cause in a note of `objstore.setup.stand_ins` about a policy, a group or a boundary."""
+"""The cause in a note of `objstore.setup.adaptation_for_tests` about a policy, a group or a boundary."""
 
 
 class ServerReports:

@@ -21,8 +21,8 @@ from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Identity
 from objstore.s3.syntax.dates import iso_date
+from objstore.setup.iam_records import SECTIONS
 from objstore.setup.plan import Owned
-from objstore.setup.records import SECTIONS
 
 __all__ = ["FoundKey", "KeyListing", "ShownKey", "require_on_iam_keys"]
 

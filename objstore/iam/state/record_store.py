@@ -207,7 +207,7 @@ class RecordStore:
 
 
 def set_aside_key(account: CanonicalId, section: str, name: str) -> str:
-    """Return the key of a record that a server's start has removed (`objstore/setup/set_aside.py`)."""
+    """Return the key of a record that a server's start has removed (`objstore/setup/removed_identities.py`)."""
     return f"{SETUP_SET_ASIDE}{account}/{section}/{name}"
 
 

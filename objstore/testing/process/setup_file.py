@@ -1,4 +1,6 @@
-"""A production setup file as the test kit and the throwaway server load it. `objstore.setup.stand_ins` fits it to their store.
+"""A production setup file as the test kit and the throwaway server load it.
+
+`objstore.setup.adaptation_for_tests` fits it to their store.
 
 Run as a program, it prints `describe` of the file in its argument, for a kit that cannot import the server.
 """
@@ -54,7 +56,7 @@ def for_tests(settings: Settings, setup: Setup) -> tuple[Settings, Setup]:
 
 def with_master_keys(settings: Settings, setup: Setup) -> Settings:
     """Declare the master keys that the file names, so that the server creates them at their first use."""
-    from objstore.setup.stand_ins import master_keys  # noqa: PLC0415 - slow, and `describe` does not need it
+    from objstore.setup.adaptation_for_tests import master_keys  # noqa: PLC0415 - slow, and `describe` does not need it
 
     keys = dict.fromkeys((*settings.kms.kms_keys, *master_keys(setup.file)))
     kms = dataclasses.replace(settings.kms, kms_keys=tuple(keys))

@@ -14,10 +14,10 @@ import msgspec
 from objstore.iam.state.record_store import set_aside_key
 from objstore.model.versioned import RecordCodec
 from objstore.setup.plan import Plan, Stage, Step
-from objstore.setup.store import Store
+from objstore.setup.store_services import StoreServices
 
 
-class Takeover(msgspec.Struct, frozen=True, array_like=True):
+class OverwrittenValue(msgspec.Struct, frozen=True, array_like=True):
     """One bucket setting or IAM record."""
 
     previous_file: str
@@ -28,16 +28,16 @@ class Takeover(msgspec.Struct, frozen=True, array_like=True):
     """The value that the start gave a bucket setting. A later manual change is not undone."""
 
 
-_CODEC: Final = RecordCodec(Takeover, version=1)
+_CODEC: Final = RecordCodec(OverwrittenValue, version=1)
 
 
-class Takeovers:
+class OverwrittenValues:
     """The stored items of one run. Their names are places in a file, such as `users.amy` or `buckets.logs.policy`."""
 
-    def __init__(self, store: Store, plan: Plan, previous_file: str) -> None:
+    def __init__(self, store: StoreServices, plan: Plan, previous_file: str) -> None:
         self._control, self._plan, self._previous_file = store.control, plan, previous_file
         self._key = partial(set_aside_key, store.root.identity.canonical_id, "taken-over")
-        self.ending: dict[str, Takeover] = {}
+        self.ending: dict[str, OverwrittenValue] = {}
         """The takeovers that followed this run's file, and that the run undoes."""
 
     async def read(self, file: str) -> None:
@@ -53,6 +53,6 @@ class Takeovers:
     def add(self, place: str, manual: bytes, written: bytes = b"") -> None:
         """A store's first file has no predecessor that could return."""
         if self._plan.is_unattended and self._previous_file and place not in self.ending:
-            value = _CODEC.encode(Takeover(self._previous_file, manual, written))
+            value = _CODEC.encode(OverwrittenValue(self._previous_file, manual, written))
             write = partial(self._control.put, self._key(place), value)
             self._plan.steps.append(Step(Stage.SET_ASIDE, f"the copy of {place}", write))

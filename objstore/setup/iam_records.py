@@ -16,8 +16,8 @@ from objstore.iam.state.records import Entity, Kind, ManagedPolicy, ServiceAccou
 from objstore.model.instant import MS_PER_SECOND
 from objstore.setup import schema
 from objstore.setup.problems import Conflict
-from objstore.setup.store import Store
-from objstore.setup.values import show_limit
+from objstore.setup.quantities import show_limit
+from objstore.setup.store_services import StoreServices
 
 SECTIONS: Final = {
     Kind.POLICY: "policies",
@@ -29,15 +29,15 @@ SECTIONS: Final = {
 DENY_ALL: Final = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
 
 
-class Records:
+class IamRecords:
     """`items` has the records by kind and lowercase name. They must be complete before any is shown."""
 
-    def __init__(self, store: Store, items: dict[tuple[Kind, str], Any]) -> None:
+    def __init__(self, store: StoreServices, items: dict[tuple[Kind, str], Any]) -> None:
         self._store = store
         self.items = items
 
     @classmethod
-    async def read(cls, store: Store) -> Records:
+    async def read(cls, store: StoreServices) -> IamRecords:
         items = {}
         for kind in (*SECTIONS, Kind.ROLE):
             for item in await store.control.list(item_key(store.root.identity.canonical_id, kind)):

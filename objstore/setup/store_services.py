@@ -21,7 +21,7 @@ from objstore.service.targets.registry import TargetRegistry
 
 
 @dataclass(frozen=True, kw_only=True)
-class Store:
+class StoreServices:
     """The composition root fills it."""
 
     root: Caller

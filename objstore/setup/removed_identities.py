@@ -15,7 +15,7 @@ from typing import Any, Final
 from objstore.iam.state.record_store import CODECS, set_aside_key
 from objstore.iam.state.records import Kind
 from objstore.setup.plan import Stage, Step
-from objstore.setup.store import Store
+from objstore.setup.store_services import StoreServices
 
 
 class Section(Enum):
@@ -39,22 +39,22 @@ def _kind_of(section: Section) -> Kind:
     return _KINDS.get(section) or Kind(section.value)
 
 
-def _item_key(store: Store, section: Section, name: str) -> str:
+def _item_key(store: StoreServices, section: Section, name: str) -> str:
     """The access keys of users are case sensitive, and the names of records are not."""
     account = store.root.identity.canonical_id
     return set_aside_key(account, section.value, name if section is Section.KEY else name.lower())
 
 
-class SetAside:
+class RemovedIdentities:
     """The stored items, and the steps that change them."""
 
-    def __init__(self, store: Store, items: dict[Section, dict[str, Any]]) -> None:
+    def __init__(self, store: StoreServices, items: dict[Section, dict[str, Any]]) -> None:
         self._store, self._control = store, store.control
         self.items = items
         """The records of each section, by their name or access key."""
 
     @classmethod
-    async def read(cls, store: Store) -> SetAside:
+    async def read(cls, store: StoreServices) -> RemovedIdentities:
         items: dict[Section, dict[str, Any]] = {section: {} for section in Section}
         for section, records in items.items():
             for item in await store.control.list(_item_key(store, section, "")):

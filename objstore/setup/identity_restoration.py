@@ -10,23 +10,27 @@ from msgspec.structs import replace
 from objstore.iam.state.records import Entity, Kind, ServiceAccount
 from objstore.model.plural import counted
 from objstore.setup.file import Setup
+from objstore.setup.iam_records import SECTIONS, IamRecords
 from objstore.setup.plan import KeyPair, Plan
-from objstore.setup.records import SECTIONS, Records
-from objstore.setup.set_aside import Section, SetAside
-from objstore.setup.store import Store
+from objstore.setup.removed_identities import RemovedIdentities, Section
+from objstore.setup.store_services import StoreServices
 
 
-class Returns:
+class RestorationPlanner:
     """`unseen` are the file's key pairs that the store has never had."""
 
     def __init__(
-        self, store: Store, setup: Setup, set_aside: SetAside, unseen: Collection[KeyPair]
+        self,
+        store: StoreServices,
+        setup: Setup,
+        set_aside: RemovedIdentities,
+        unseen: Collection[KeyPair],
     ) -> None:
         self._store, self._setup, self._set_aside = store, setup, set_aside
         self._unseen = dict(unseen)
         """The secret of each new pair, by access key."""
 
-    def declared(self, before: Records) -> dict[tuple[Kind, str], Any]:
+    def declared(self, before: IamRecords) -> dict[tuple[Kind, str], Any]:
         """Return the declared records that come back, and the users that get a key back, by kind and lowercase name."""
         found = {
             (kind, name.lower()): record
@@ -70,7 +74,7 @@ class Returns:
         keys = {key.access_key for key in declared.key_pairs(user.name)} if declared else set()
         return access_key in keys - {key.access_key for key in user.keys}
 
-    def undeclared(self, before: Records, after: Records) -> Iterator[ServiceAccount]:
+    def undeclared(self, before: IamRecords, after: IamRecords) -> Iterator[ServiceAccount]:
         """Yield the service accounts that come back with their users, and those whose user gets its earlier ID back."""
         taken = _access_keys(after)
         users = (after.find(Kind.USER, name) for name in self._setup.file.users)
@@ -86,7 +90,7 @@ class Returns:
             if is_free and account.owner_id in ids:
                 yield account
 
-    def plan_copies(self, plan: Plan, before: Records, after: Records) -> None:
+    def plan_copies(self, plan: Plan, before: IamRecords, after: IamRecords) -> None:
         """Add the steps that set removed records aside, and those that discard the copies which are no longer needed.
 
         `before` includes the records that come back, because they can lose a key on the way.
@@ -111,7 +115,7 @@ class Returns:
             )
 
     def _removed(
-        self, plan: Plan, before: Records, after: Records
+        self, plan: Plan, before: IamRecords, after: IamRecords
     ) -> Iterator[tuple[Section, str, Any]]:
         """A key that moves to another holder is not copied, because the copy would outlive its revocation there."""
         present = _access_keys(after)
@@ -134,6 +138,6 @@ class Returns:
         return any(self._is_new_to(old, key.access_key) for key in new.keys)
 
 
-def _access_keys(records: Records) -> set[str]:
+def _access_keys(records: IamRecords) -> set[str]:
     holders = (one for one in records.items.values() if isinstance(one, Entity | ServiceAccount))
     return {key.access_key for holder in holders for key in holder.keys}

@@ -21,11 +21,11 @@ from objstore.policy.principals import renamed
 from objstore.setup import schema
 from objstore.setup.bucket_settings import SETTINGS
 from objstore.setup.file import Setup, made_up_secret
+from objstore.setup.iam_records import IamRecords
 from objstore.setup.problems import Conflict
-from objstore.setup.records import Records
-from objstore.setup.store import Store
+from objstore.setup.store_services import StoreServices
 
-__all__ = ["StandIns", "master_keys"]
+__all__ = ["SetupAdapter", "master_keys"]
 
 _Holder = TypeVar("_Holder", schema.User, schema.Group)
 _INVALID: Final = (ValueError, ObjstoreError, RecursionError)
@@ -57,10 +57,12 @@ def _texts(document: Any) -> Iterator[tuple[str, str]]:
             yield member, value
 
 
-class StandIns:
+class SetupAdapter:
     """Makes a setup independent of the store for which it was written. What this store has is used as it is."""
 
-    def __init__(self, store: Store, records: Records, setup: Setup, notes: list[str]) -> None:
+    def __init__(
+        self, store: StoreServices, records: IamRecords, setup: Setup, notes: list[str]
+    ) -> None:
         self._store, self._records, self._notes = store, records, notes
         self._file, self._secrets = setup.file, dict(setup.secrets)
 

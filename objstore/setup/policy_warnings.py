@@ -13,14 +13,14 @@ from objstore.policy.document import BUCKET_ARN, compile_bucket_policy, compile_
 from objstore.policy.enforceability import actions_matching, ineffective_grants, listed
 from objstore.setup.plan import Plan
 from objstore.setup.problems import Conflict
+from objstore.setup.quantities import compact
 from objstore.setup.schema import SetupFile
-from objstore.setup.store import Store
-from objstore.setup.values import compact
+from objstore.setup.store_services import StoreServices
 
 _PRINCIPAL: Final = re.compile(r"(?:arn:aws:(?:iam|sts)::)?([0-9]{12})(?::(.*))?", re.ASCII)
 
 
-async def review_policies(store: Store, file: SetupFile, plan: Plan) -> None:
+async def review_policies(store: StoreServices, file: SetupFile, plan: Plan) -> None:
     users = () if plan.is_for_tests else file.users  # Production may have the other account.
     for place, bucket, document in _documents(file):
         if not _is_valid(document, bucket):
@@ -77,7 +77,7 @@ def _named_buckets(statement: Mapping[str, Any]) -> list[str]:
 
 
 def _unknown_accounts(
-    store: Store, users: Container[str], statement: Mapping[str, Any]
+    store: StoreServices, users: Container[str], statement: Mapping[str, Any]
 ) -> Iterator[str]:
     """An account can be added later, so this is a warning. It is an error if a Deny misses one of the file's own users."""
     principals, own = statement.get("Principal", statement.get("NotPrincipal")), store.root.identity
