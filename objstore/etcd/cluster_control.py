@@ -29,6 +29,7 @@ from objstore.cluster.nodes import NODES
 from objstore.cluster.peers.peers import Peers
 from objstore.etcd.auto_rebuild import AutoRebuild, RebuildSetting
 from objstore.etcd.client.store import EtcdControlStore
+from objstore.etcd.member.files import MemberFiles
 from objstore.etcd.mirror.directory import (
     ControlDirectory,
     Member,
@@ -42,7 +43,7 @@ from objstore.etcd.mirror.messages import Link
 from objstore.etcd.mirror.repair import ControlRepair
 from objstore.etcd.mirror.sync import PeerSync
 from objstore.etcd.node_role import EtcdNode, NodeSetup, managed_etcd
-from objstore.etcd.recovery.rebuild import Recovery
+from objstore.etcd.recovery.rebuild import Recovery, Seat
 from objstore.etcd.removal import EtcdMembership, RemovedNodes
 from objstore.model.errors import ControlStoreUnfit, OtherCluster, StorageFull, Unavailable
 from objstore.model.instant import Clock
@@ -125,7 +126,7 @@ async def open_cluster_control(
         following = control_task(sync.run)
         node = EtcdNode(setup._replace(location=location), peers, control, place)
         home, durable = node.home, DurableWrites(node.home, peers.others)
-        recovery = Recovery(home, source, peers.others, clock, node.seat())
+        recovery = Recovery(home, source, peers.others, clock, _seat(node, peers))
         rebuild = AutoRebuild(node, source, peers, recovery, setting)
         removal = RemovedNodes(control, peers.roster.node_id, peers.address)
         health = ControlHealth(
@@ -150,6 +151,18 @@ async def open_cluster_control(
         yield ClusterControl(
             home, removal, membership, rebuild, node, health.report_to, repair.restored_buckets
         )
+
+
+def _seat(node: EtcdNode, peers: Peers) -> Seat:
+    files = None if node.program is None else partial(MemberFiles, own=node.address)
+    return Seat(
+        str(node.address),
+        files,
+        node.members_count,
+        node.client_for_rebuild,
+        node.cannot_start_member,
+        peers.roster.node_id,
+    )
 
 
 def open_mirror(

@@ -52,7 +52,6 @@ from objstore.etcd.member.version_check import running_versions
 from objstore.etcd.mirror.directory import ControlDirectory, Member, control_task
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.etcd.mirror.location import ControlLocation, has_member, unless_hung
-from objstore.etcd.recovery.rebuild import Seat
 from objstore.etcd.removal import node_address
 from objstore.health.diagnosis import Problem
 from objstore.model.errors import (
@@ -184,25 +183,18 @@ class EtcdNode:
         peers.router.register(ETCD_VERSIONS, self.versions)
         peers.router.register(_REACH, self._reach)
 
-    def seat(self) -> Seat:
-        """Return what a recovery needs to know about this node."""
-        files = None if self.program is None else partial(MemberFiles, own=self.address)
-        own = (
-            self.etcd
-            if self._is_foreign
-            else replace(self.etcd, endpoints=[self.address.client_url])
-        )
-        return Seat(
-            str(self.address),
-            files,
-            self.members_count,
-            lambda: EtcdControlStore(own, jitter=Random()),  # noqa: S311 - spreads retries
-            lambda: (
-                self._member is not None
-                and (self._member.has_wrong_version or self._member.is_damaged)
-            ),
-            self._peers.roster.node_id,
-        )
+    def client_for_rebuild(self) -> EtcdControlStore:
+        """Return a client for the etcd that a rebuild fills: the external one, or else only the member of this node."""
+        settings = self.etcd
+        if not self._is_foreign:
+            settings = replace(settings, endpoints=[self.address.client_url])
+        return EtcdControlStore(settings, jitter=Random())  # noqa: S311 - spreads retries
+
+    def cannot_start_member(self) -> bool:
+        """Return whether the member's data is damaged, or the installed version of etcd must not open it."""
+        if self._member is None:
+            return False
+        return self._member.has_wrong_version or self._member.is_damaged
 
     async def members_count(self) -> int:
         """Return the number of etcd members, including offline ones. Needs no quorum."""

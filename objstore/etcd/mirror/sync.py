@@ -18,12 +18,12 @@ from typing import Final, Protocol
 
 import structlog
 
+from objstore.cluster.control.lineage import ControlDump
 from objstore.cluster.control.problems import BEHIND, ETCD_UNREACHABLE, public_error
 from objstore.cluster.control.store import Item
 from objstore.cluster.peers.peer import BEAT
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror, Relay
 from objstore.etcd.mirror.messages import Cursor, EtcdCall, Link, Position, Update
-from objstore.etcd.mirror.repair import ControlRepair
 from objstore.model.errors import ObjstoreError, OtherCluster, Unavailable
 from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
@@ -31,7 +31,7 @@ from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
 from objstore.runtime.tasks import Pacer, TaskScope, gather
 
-__all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync", "await_current"]
+__all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync", "Repairer", "await_current"]
 
 LAG_S: Final = 1.0
 BEHIND_S: Final = 10.0
@@ -54,6 +54,19 @@ class MirrorPeer(RemoteNode, Protocol):
     """A peer, and the position from its last heartbeat."""
 
     control_position: tuple[int, ...]
+
+
+class Repairer(Protocol):
+    """The repair of an etcd that was rolled back. `ControlRepair` implements it."""
+
+    @property
+    def has_conflicts(self) -> bool:
+        """Whether the last repair needs an operator's decision."""
+        ...
+
+    async def repair(self, mirror: ControlDump) -> bool:
+        """Write the changes of a mirror back to etcd. Return whether etcd now has all of them. Raises `Unavailable`."""
+        ...
 
 
 @dataclass
@@ -82,7 +95,7 @@ class PeerSync:
         self,
         mirror: EtcdMirror,
         peers: Sequence[MirrorPeer],
-        repairer: ControlRepair,
+        repairer: Repairer,
         is_alive: Callable[[NodeId], bool],
     ) -> None:
         """`is_alive` is the failure detector's verdict: a peer that hangs stays connected for several seconds."""
