@@ -30,7 +30,7 @@ import structlog
 from objstore.cluster.peers.credentials import etcd_client_context
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.control_address import EtcdSettings
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.messages import DeleteReply, MembersReply, StatusReply
 from objstore.etcd.removal import node_address
 from objstore.testing.raw_client import RawCall, RawClient

@@ -27,7 +27,6 @@ from objstore.cluster.control.view import ControlView
 from objstore.cluster.failure_detector import Health
 from objstore.cluster.nodes import NODES
 from objstore.cluster.peers.peers import Peers
-from objstore.etcd.auto_rebuild import AutoRebuild, RebuildSetting
 from objstore.etcd.client.store import EtcdControlStore
 from objstore.etcd.member.files import MemberFiles
 from objstore.etcd.mirror.directory import (
@@ -40,10 +39,11 @@ from objstore.etcd.mirror.durable_writes import DurableWrites
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.etcd.mirror.location import ControlLocation, locate_control
 from objstore.etcd.mirror.messages import Link
-from objstore.etcd.mirror.repair import ControlRepair
 from objstore.etcd.mirror.sync import PeerSync
 from objstore.etcd.node_role import EtcdNode, NodeSetup, managed_etcd
+from objstore.etcd.recovery.auto_rebuild import AutoRebuild, RebuildSetting
 from objstore.etcd.recovery.rebuild import Recovery, Seat
+from objstore.etcd.recovery.repair import ControlRepair
 from objstore.etcd.removal import EtcdMembership, RemovedNodes
 from objstore.model.errors import ControlStoreUnfit, OtherCluster, StorageFull, Unavailable
 from objstore.model.instant import Clock

@@ -31,7 +31,7 @@ from objstore.config.nodes import members_count
 from objstore.config.settings import ClusterSettings
 from objstore.drive_management.startup.control_mirror import FOLDER
 from objstore.etcd.admission import Admission
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import member_nodes, remove_abandoned_learners
 from objstore.etcd.client.store import EtcdControlStore
 from objstore.etcd.initial_members import (

@@ -18,7 +18,7 @@ from objstore.cluster.control.view import ControlView
 from objstore.cluster.nodes import NODES, REMOVED, decode_node
 from objstore.config.addresses import parse_address
 from objstore.config.control_address import EtcdSettings
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import (
     list_members,
     member_nodes,

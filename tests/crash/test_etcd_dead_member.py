@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 from structlog.testing import capture_logs
 
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import entry_of, list_members, step_down
 from objstore.etcd.client.messages import StatusReply
 from objstore.etcd.member import maintenance

@@ -12,7 +12,7 @@ import pytest
 from objstore.cluster.control.store import Precondition
 from objstore.cluster.control.view import ControlView
 from objstore.config.control_address import EtcdSettings, EtcdTls
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.messages import DeleteReply, MembersReply, StatusReply
 from objstore.etcd.client.store import EtcdControlStore
 from objstore.model.errors import ControlStoreUnfit, HistoryForgotten, Unavailable

@@ -12,7 +12,7 @@ import random
 import pytest
 
 from objstore.cluster.control.cluster_id import join_cluster
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import list_members
 from objstore.etcd.client.store import EtcdControlStore
 from objstore.etcd.member.program import find_program

@@ -14,7 +14,7 @@ from functools import partial
 import pytest
 from structlog.testing import capture_logs
 
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import list_members
 from objstore.etcd.client.messages import DeleteReply, MembersReply, StatusReply
 from objstore.etcd.client.store import EtcdControlStore

@@ -14,7 +14,7 @@ from objstore.cluster.control.store import Change, Precondition, Stamp
 from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.control_address import EtcdSettings
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import (
     add_learner,
     entry_of,

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Final
 from urllib.parse import urlsplit
 
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.messages import (
     DeleteReply,
     MemberInfo,

@@ -25,7 +25,7 @@ from typing import Any, Final, Self
 
 from objstore.cluster.control.store import Change, Item, Precondition, Stamp, check_value
 from objstore.config.control_address import EtcdSettings
-from objstore.etcd.client.client import EtcdClient, WatchStream
+from objstore.etcd.client.json_api import EtcdClient, WatchStream
 from objstore.etcd.client.membership import member_nodes
 from objstore.etcd.client.messages import DeleteReply, PutReply, RangeReply, TxnReply, range_end
 from objstore.model.errors import HistoryForgotten, Unavailable, check

@@ -33,7 +33,7 @@ import structlog
 
 from objstore.cluster.folder_io import in_folder
 from objstore.config.control_address import EtcdSettings
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import (
     add_learner,
     correct_address,

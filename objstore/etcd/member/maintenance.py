@@ -13,7 +13,7 @@ from typing import Final
 import structlog
 
 from objstore.cluster.folder_io import in_folder
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import quorum_read, step_down
 from objstore.etcd.client.messages import AlarmsReply, DeleteReply, StatusReply
 from objstore.model.errors import HistoryForgotten

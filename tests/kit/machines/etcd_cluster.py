@@ -17,7 +17,7 @@ from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.credentials import etcd_client_context
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.control_address import EtcdSettings
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import list_members, quorum_read
 from objstore.etcd.client.messages import MemberInfo
 from objstore.etcd.initial_members import NodeAddress

@@ -15,7 +15,7 @@ import uvloop
 
 import objstore
 from objstore.cluster.peers.bulk_pool import BulkPool
-from objstore.etcd.client.client import EtcdClient
+from objstore.etcd.client.json_api import EtcdClient
 from objstore.metadata.replicas.writer.transaction import Transaction
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.frames import Request

@@ -23,7 +23,7 @@ from objstore.cluster.control.lineage import (
     repair_item,
 )
 from objstore.cluster.control.store import ControlSource, Precondition
-from objstore.etcd.mirror.merge import Side, merge
+from objstore.etcd.recovery.merge import Side, merge
 from objstore.model.errors import Unavailable
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
