@@ -59,11 +59,11 @@ class Admission:
     def admit(self, exchange: Exchange, tenant: str, bucket: str) -> Awaitable[bool] | None:
         """Count an authorized request toward its rate limits, and reserve memory for its body."""
         ticket = exchange.ticket
-        if ticket is None or ticket.account is not None:
+        if ticket is None or ticket.meter is not None:
             return None
-        ticket.account = account = self._scheduler.accounts.of(tenant, bucket)
+        ticket.meter = meter = self._scheduler.meters.of(tenant, bucket)
         size = _body_memory(exchange.request, exchange.operation)
-        return ticket.admit(1, size) if size or account.is_limited else None
+        return ticket.admit(1, size) if size or meter.is_limited else None
 
     def end(self, exchange: Exchange, ticket: Ticket) -> None:
         ticket.report(1, exchange.error_code == "SlowDown")
@@ -74,7 +74,7 @@ class Admission:
         try:
             return await ticket.begin(cost_s)
         except SlowDown:
-            ticket.account = self._scheduler.accounts.of(tenant, bucket)  # only to count it
+            ticket.meter = self._scheduler.meters.of(tenant, bucket)  # only to count it
             raise
 
 

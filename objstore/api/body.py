@@ -27,8 +27,8 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import KIB
 from objstore.s3.objects.checksums import BodyExpectations
-from objstore.scheduling.accounts import Account
 from objstore.scheduling.costs import RECEIVED_BYTE_S, REQUEST_S, SMALL_BYTES_MAX
+from objstore.scheduling.meters import Meter
 from objstore.scheduling.ticket import CURRENT, Ticket
 from objstore.service.object_data.hashing import HASH_BATCH_BYTES, RunningDigests
 from objstore.service.ports import BodyDigests, Buffer
@@ -208,8 +208,8 @@ class RequestBody:
         if data:
             self.wire_bytes += len(data)
             ticket = CURRENT.get()
-            if ticket.account is not None and ticket.account.is_limited:
-                await _throttle(ticket, ticket.account, len(data))
+            if ticket.meter is not None and ticket.meter.is_limited:
+                await _throttle(ticket, ticket.meter, len(data))
             else:
                 ticket.count(len(data))
             if not ticket.step_s or self.wire_bytes > SMALL_BYTES_MAX:
@@ -306,10 +306,10 @@ class RequestBody:
             )
 
 
-async def _throttle(ticket: Ticket, account: Account, size: int) -> None:
+async def _throttle(ticket: Ticket, meter: Meter, size: int) -> None:
     """Charge received bytes to the bandwidth limits in slices, so that other transfers advance and `top` shows this one."""
     while size:
-        piece = min(size, account.piece_bytes)
+        piece = min(size, meter.piece_bytes)
         await ticket.throttle(0, piece)
         ticket.count(piece)
         ticket.report()

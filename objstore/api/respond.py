@@ -54,7 +54,7 @@ async def send_reply(
     if body is None and len(content) > SMALL_BYTES_MAX:
         ticket.count_held(2 * len(content))  # with the rows that it was encoded from
     await send({"type": "http.response.start", "status": reply.status, "headers": headers})
-    if content and ticket.account is not None and ticket.account.is_limited:
+    if content and ticket.meter is not None and ticket.meter.is_limited:
         await _send_piece(send, ticket, content)
         await send({"type": "http.response.body", "body": b""})
     else:
@@ -91,9 +91,9 @@ async def send_stream(
 
 async def _send_piece(send: Send, ticket: Ticket, piece: Buffer) -> None:
     """Under a rate limit, send in slices that keep the pauses short."""
-    account = ticket.account
-    while account is not None and account.is_limited and len(piece) > account.piece_bytes:
-        view, size = memoryview(piece), account.piece_bytes
+    meter = ticket.meter
+    while meter is not None and meter.is_limited and len(piece) > meter.piece_bytes:
+        view, size = memoryview(piece), meter.piece_bytes
         await ticket.throttle(0, size)
         ticket.count(size)
         await send({"type": "http.response.body", "body": view[:size], "more_body": True})

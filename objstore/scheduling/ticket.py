@@ -14,10 +14,10 @@ from time import monotonic
 from typing import Final
 
 from objstore.model.errors import SlowDown
-from objstore.scheduling.accounts import Account, Accounts
 from objstore.scheduling.costs import SMALL_BYTES_MAX, SMALL_S_MAX
 from objstore.scheduling.fair_queue import LONG_WAIT_S, WAIT_S_MAX, Client, FairQueue, Request
 from objstore.scheduling.memory import BUDGET, Hold, MemoryBudget, Use
+from objstore.scheduling.meters import Meter, Meters
 
 __all__ = ["CLIENT", "CURRENT", "Scheduler", "Ticket"]
 
@@ -28,12 +28,14 @@ _CROWD_REQUESTS: Final = 32
 
 
 class Scheduler(FairQueue):
-    """The turns, the memory and the accounts of one process."""
+    """The turns, the memory and the meters of one process."""
 
     def __init__(self, memory: MemoryBudget) -> None:
         super().__init__()
         self.memory = memory
-        self.accounts = Accounts()
+        self.meters = Meters()
+        self.accounts = self.meters
+        """The name under which `objstore.server` uses `meters`."""
         self.is_spooling = False
         """Whether slow uploads have the spare memory, so that a wait for it is useless."""
 
@@ -45,7 +47,7 @@ class Ticket(Request):
     must repeat its authorization and its lookups.
     """
 
-    __slots__ = ("_moved_bytes", "_needed", "_recorded_s", "_scheduler", "_spare", "account", "is_open", "waited_s")  # fmt: skip
+    __slots__ = ("_moved_bytes", "_needed", "_recorded_s", "_scheduler", "_spare", "is_open", "meter", "waited_s")  # fmt: skip
 
     def __init__(
         self, scheduler: Scheduler, tenant: str, client: Client | None, *, is_large: bool
@@ -54,7 +56,7 @@ class Ticket(Request):
         self.waited_s = self._recorded_s = 0.0
         self._moved_bytes = 0
         self.is_open = True
-        self.account: Account | None = None
+        self.meter: Meter | None = None
         """Set when the request is authorized."""
         self._scheduler = scheduler
         self._needed: Hold | None = None
@@ -155,20 +157,20 @@ class Ticket(Request):
         self, requests: float, size_bytes: int = 0, *, may_reject: bool = False
     ) -> None:
         """Wait, without a turn, until the rate limits of the tenant and the bucket allow more work."""
-        if self.account is not None and self.account.is_limited and (requests or size_bytes):
-            await self._timed(self.account.pace(requests, size_bytes, may_reject=may_reject))
+        if self.meter is not None and self.meter.is_limited and (requests or size_bytes):
+            await self._timed(self.meter.pace(requests, size_bytes, may_reject=may_reject))
 
     def count(self, size_bytes: int) -> None:
-        """Count transferred bytes. A long transfer shows in the account while it runs."""
+        """Count transferred bytes. A long transfer shows in the meter while it runs."""
         self._moved_bytes += size_bytes
         if size_bytes > SMALL_BYTES_MAX or self._moved_bytes > size_bytes:
             self.report()
 
     def report(self, requests: int = 0, shed: int = 0) -> None:
-        """Add the bytes, the cost and the waiting time since the last report to the account."""
-        if self.account is not None:
+        """Add the bytes, the cost and the waiting time since the last report to the meter."""
+        if self.meter is not None:
             cost_s, self._recorded_s = self.spent_s - self._recorded_s, self.spent_s
-            self.account.record(requests, self._moved_bytes, cost_s, self.waited_s, shed)
+            self.meter.record(requests, self._moved_bytes, cost_s, self.waited_s, shed)
             self.waited_s, self._moved_bytes = 0.0, 0
 
     # --- memory
@@ -231,7 +233,7 @@ class Ticket(Request):
             if hold is not None:
                 hold.release()
         self.is_open = False
-        self.client = self.account = None
+        self.client = self.meter = None
 
 
 _FOR_JOBS: Final = Ticket(Scheduler(BUDGET.get()), "", None, is_large=True)

@@ -21,9 +21,9 @@ from objstore.rpc.client import Client, RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from objstore.runtime.tasks import gather
-from objstore.scheduling.accounts import Accounts, Demands
 from objstore.scheduling.concurrency import ConcurrencyLimit, Limits, Samples
 from objstore.scheduling.limits import Demand
+from objstore.scheduling.meters import Demands, Meters
 from objstore.scheduling.usage import UsageReport
 
 __all__ = ["WORKER_USAGE", "NodeLoad", "report_demands_to_main", "report_lanes_to_main"]
@@ -92,8 +92,8 @@ def _sum(reports: Sequence[Demands], keys: Iterable[tuple[str, str]]) -> Demands
 class NodeLoad:
     """The main process's view of the demands and the usage of the whole store."""
 
-    def __init__(self, accounts: Accounts) -> None:
-        self._accounts = accounts
+    def __init__(self, meters: Meters) -> None:
+        self._meters = meters
         self._workers: Callable[[], Iterable[Client]] = tuple
         self._peers: Sequence[RemoteNode] = ()
         self._address = ""
@@ -139,7 +139,7 @@ class NodeLoad:
 
     async def _node_usage(self) -> UsageReport:
         results = await WORKER_USAGE.broadcast(self._workers(), None)
-        return self._accounts.usage().merged(results.responses.values())
+        return self._meters.usage().merged(results.responses.values())
 
     async def _exchange(self, report: DemandReport) -> Demands:
         has_news = _has_demand(self._local.current())

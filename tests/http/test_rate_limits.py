@@ -21,7 +21,7 @@ ANN = "ann-key", "ann-secret-0123"
 @pytest.fixture
 def lasting_usage(monkeypatch):
     """Keep all usage in the window, however slow the machine is."""
-    monkeypatch.setattr("objstore.scheduling.accounts.monotonic", lambda: 1000.0)
+    monkeypatch.setattr("objstore.scheduling.meters.monotonic", lambda: 1000.0)
 
 
 @pytest.fixture

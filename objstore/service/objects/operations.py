@@ -200,7 +200,7 @@ class ObjectService:
             await call.permission.renew()
         # Each partition commits its own batch, so a spread bucket needs more deletes in flight to fill them.
         at_once = _DELETES_AT_ONCE * min(call.bucket.spread, 8)
-        if ticket.account is not None and ticket.account.is_limited:
+        if ticket.meter is not None and ticket.meter.is_limited:
             at_once = KEYS_PER_REQUEST
         paced_until = monotonic() + _PACED_S_MAX
         while groups := list(islice(left, ticket.batch_size(KEY_S, at_once))):

@@ -15,7 +15,7 @@ from objstore.model.limits import KIB, MIB
 from objstore.model.rate_limits import RateLimit, Subject
 from objstore.rpc.router import Router
 from objstore.runtime.tasks import background
-from objstore.scheduling.accounts import Accounts
+from objstore.scheduling.meters import Meters
 from objstore.server.client_load import NodeLoad, report_demands_to_main
 from tests.kit.fakes.router_client import RouterClient
 from tests.kit.fakes.virtual_time import run_in_virtual_time
@@ -41,7 +41,7 @@ class Store:
 
     def __init__(self):
         self.nodes = [RouterClient(Router(), f"node{number}") for number in range(3)]
-        self.processes = [Accounts() for _ in range(9)]
+        self.processes = [Meters() for _ in range(9)]
         self.loops = []
         self.done, self.rejected, self.longest_wait_s = 0, 0, 0
         for number, node in enumerate(self.nodes):
@@ -60,23 +60,23 @@ class Store:
 
     async def request(self, process, size_bytes=0):
         """Count requests, or bytes if the request has any."""
-        account = self.processes[process].of(str(ANN), "photos")
+        meter = self.processes[process].of(str(ANN), "photos")
         try:
-            await self._paced(account, 1, 0, may_reject=True)
+            await self._paced(meter, 1, 0, may_reject=True)
             self.done += not size_bytes
             while size_bytes:
-                piece = min(size_bytes, account.piece_bytes)
-                await self._paced(account, 0, piece, may_reject=False)
+                piece = min(size_bytes, meter.piece_bytes)
+                await self._paced(meter, 0, piece, may_reject=False)
                 self.done, size_bytes = self.done + piece, size_bytes - piece
         except SlowDown:
             self.rejected += 1
             await asyncio.sleep(1)
         await asyncio.sleep(SERVICE_S)
 
-    async def _paced(self, account, *work, may_reject):
+    async def _paced(self, meter, *work, may_reject):
         start_s = now()
         try:
-            await account.pace(*work, may_reject=may_reject)
+            await meter.pace(*work, may_reject=may_reject)
         finally:
             self.longest_wait_s = max(self.longest_wait_s, now() - start_s)
 

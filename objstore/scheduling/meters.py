@@ -18,14 +18,14 @@ from objstore.runtime.tasks import until_tick, wait_for_event
 from objstore.scheduling.limits import WAIT_S_MAX, Demand, TokenBucket
 from objstore.scheduling.usage import WINDOW_S, Usage, UsageReport
 
-__all__ = ["Account", "Accounts", "Demands"]
+__all__ = ["Demands", "Meter", "Meters"]
 
 Demands: TypeAlias = dict[tuple[str, str], Demand]
 """By the key of a limit and the name of its field in `RateLimit`."""
 
 _REQUESTS: Final = "requests_per_s"
 _BYTES: Final = "bytes_per_s"
-_ACCOUNTS_MAX: Final = 4096
+_METERS_MAX: Final = 4096
 _RECENT_MAX: Final = 32_768
 _PIECE_BYTES_MIN: Final = 1024
 _EXCHANGE_S: Final = 0.5
@@ -33,13 +33,13 @@ _EXCHANGE_S_MIN: Final = 0.1
 _OVER_LIMIT: Final = "The request rate or bandwidth of this user or bucket is above its limit."
 
 
-class Account:
+class Meter:
     """The usage and the limits of one tenant in one bucket."""
 
-    __slots__ = ("_accounts", "_keys", "_until_s", "_usage", "bucket", "subjects")
+    __slots__ = ("_keys", "_meters", "_until_s", "_usage", "bucket", "subjects")
 
-    def __init__(self, accounts: Accounts, tenant: str, bucket: str) -> None:
-        self._accounts = accounts
+    def __init__(self, meters: Meters, tenant: str, bucket: str) -> None:
+        self._meters = meters
         self.bucket = bucket
         principals = subjects_of(tenant)
         shared = [f"/bucket/{bucket}"] if bucket else []
@@ -54,7 +54,7 @@ class Account:
     @property
     def is_limited(self) -> bool:
         """Whether `pace` must be called. It can change during a request."""
-        limits = self._accounts.limits
+        limits = self._meters.limits
         return bool(limits) and not limits.keys().isdisjoint(self._keys)
 
     @property
@@ -80,7 +80,7 @@ class Account:
         """Count finished work. `waited_s` includes the time in `pace`. `shed` says how many of the requests were rejected."""
         if (now_s := monotonic()) >= self._until_s:
             self._until_s = int(now_s) + 1
-            self._usage = self._accounts.new_usage(self, int(now_s))
+            self._usage = self._meters.new_usage(self, int(now_s))
         usage = self._usage
         usage.requests += requests
         usage.size_bytes += size_bytes
@@ -93,30 +93,30 @@ class Account:
             await tokens.take(amount, may_reject=may_reject)
 
     def _token_buckets(self, unit: str) -> Iterator[TokenBucket]:
-        return filter(None, (self._accounts.token_bucket(key, unit) for key in self._keys))
+        return filter(None, (self._meters.token_bucket(key, unit) for key in self._keys))
 
 
-class Accounts:
-    """The accounts of one process, and the limits that it knows."""
+class Meters:
+    """The meters of one process, and the limits that it knows."""
 
     def __init__(self) -> None:
         self.limits: dict[str, RateLimit] = {}
         """By the text of the subject. An account's limit covers all its principals, and its key is the account ID."""
-        self._accounts: dict[tuple[str, str], Account] = {}
+        self._meters: dict[tuple[str, str], Meter] = {}
         self._token_buckets: dict[tuple[str, str], TokenBucket] = {}
-        self._recent: deque[tuple[int, Account, Usage]] = deque(maxlen=_RECENT_MAX)
+        self._recent: deque[tuple[int, Meter, Usage]] = deque(maxlen=_RECENT_MAX)
         self._active_buckets: set[str] = set()
         self._is_active = asyncio.Event()
         self._needs_share = asyncio.Event()
 
-    def of(self, tenant: str, bucket: str) -> Account:
-        """Return the account for an authorized request. `bucket` is empty or exists."""
-        account = self._accounts.get((tenant, bucket))
-        if account is None:
-            if len(self._accounts) >= _ACCOUNTS_MAX:
-                self._accounts.clear()  # They hold no state that a new one lacks.
-            account = self._accounts[tenant, bucket] = Account(self, tenant, bucket)
-        return account
+    def of(self, tenant: str, bucket: str) -> Meter:
+        """Return the meter for an authorized request. `bucket` is empty or exists."""
+        meter = self._meters.get((tenant, bucket))
+        if meter is None:
+            if len(self._meters) >= _METERS_MAX:
+                self._meters.clear()  # They hold no state that a new one lacks.
+            meter = self._meters[tenant, bucket] = Meter(self, tenant, bucket)
+        return meter
 
     # --- limits
 
@@ -179,13 +179,13 @@ class Accounts:
 
     # --- usage
 
-    def new_usage(self, account: Account, second: int) -> Usage:
-        """Return the counters of an account for one second."""
+    def new_usage(self, meter: Meter, second: int) -> Usage:
+        """Return the counters of a meter for one second."""
         while self._recent and self._recent[0][0] < second - WINDOW_S:
             self._recent.popleft()
-        self._recent.append((second, account, usage := Usage()))
-        if account.bucket and len(self._active_buckets) < _ACCOUNTS_MAX:
-            self._active_buckets.add(account.bucket)
+        self._recent.append((second, meter, usage := Usage()))
+        if meter.bucket and len(self._active_buckets) < _METERS_MAX:
+            self._active_buckets.add(meter.bucket)
             self._is_active.set()
         return usage
 
@@ -194,9 +194,9 @@ class Accounts:
         now_s, report = monotonic(), UsageReport()
         first = int(now_s) - WINDOW_S
         weight = 1 / (now_s - first)
-        for second, account, usage in self._recent:
+        for second, meter, usage in self._recent:
             if second >= first:
                 report.total.add(usage, weight)
-                for subject in account.subjects:
+                for subject in meter.subjects:
                     report.count(subject, usage, weight)
         return report.merged()
