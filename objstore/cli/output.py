@@ -5,16 +5,16 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import shutil
 import stat
 import sys
 from collections.abc import Container, Iterable, Iterator, Sequence
-from contextlib import contextmanager, redirect_stdout, suppress
+from contextlib import contextmanager, redirect_stdout
 from typing import Final
 
 import click
 
+from objstore.config.command_text import format_command
 from objstore.config.text import printable
 from objstore.model.plural import counted
 from objstore.model.sizes import format_size
@@ -82,15 +82,9 @@ def json_result(*, is_json: bool) -> Iterator[dict[str, object]]:
 def suggest(command: str, *arguments: object, **options: object) -> str:
     """Return a command line that a shell runs as printed, on the same store: `suggest("pitr list", bucket, prefix=prefix)`.
 
-    An option that is True is a flag, one that is False, None or "" is left out, and a list repeats it.
+    This is `format_command`, plus the options with which the user named the store.
     """
-    values = [_quoted(one) for one in arguments]
-    flags = [word for name, value in options.items() for word in _option(name, value)]
-    flags += _store_options(command, options)
-    has_dash = any(str(one).startswith("-") for one in arguments)
-    return " ".join(
-        [_program(), command, *([*flags, "--", *values] if has_dash else values + flags)]
-    )
+    return format_command(command, *arguments, **options, **_store_options(command, options))
 
 
 def with_store(text: str) -> str:
@@ -98,50 +92,21 @@ def with_store(text: str) -> str:
     return re.sub(r"`objstore-node ([^`]+)`", lambda one: f"`{suggest(one[1])}`", text)
 
 
-def _program() -> str:
-    """Return the name that runs this program from the user's shell: its path, unless it is on PATH."""
-    if not sys.argv[0].endswith("/objstore-node") or shutil.which("objstore-node"):
-        return "objstore-node"
-    with suppress(FileNotFoundError):  # the working directory was deleted
-        if "/" in (relative := os.path.relpath(sys.argv[0])).lstrip("./"):
-            return _quoted(relative)
-    return _quoted(sys.argv[0])
-
-
-def _store_options(command: str, own: Container[str]) -> Iterator[str]:
-    """Yield the options with which the user named the store, if the command accepts them and lacks them. None is a secret."""
+def _store_options(command: str, explicit: Container[str]) -> dict[str, object]:
+    """Return the options with which the user named the store, if the command accepts them and lacks them. None is a secret."""
     context = click.get_current_context(silent=True)
     if context is None or "--help" in command:
-        return
+        return {}
     found = context.find_root().command
     for word in command.split():
         if isinstance(found, click.Group):
             found = found.get_command(context, word) or found
     given = {"data": context.params.get("dirs"), **context.params}  # as in `backup DIR`
     given["url"] = re.sub("//[^/]*@", "//", given.get("url") or "")
-    for name in (one.name or "" for one in found.params if one.opts[0] not in command.split()):
-        if name in _STORE_OPTIONS and name not in own:
-            yield from _option(name, given.get(name))
-
-
-def _option(name: str, value: object) -> Iterator[str]:
-    for one in value if isinstance(value, list | tuple) else [value]:
-        if one is not False and one not in {None, ""}:
-            yield f"--{name.replace('_', '-')}"
-            yield from () if one is True else [_quoted(one)]
-
-
-def _quoted(value: object) -> str:
-    """Unprintable characters need `printf`, because dash lacks `$'...'`. A shell would cut a word at NUL."""
-    text = str(value)
-    if "\0" in text:
-        return "<a name with NUL, which only the console and the admin API accept>"
-    if text.isprintable():
-        return shlex.quote(text)
-    data = text.encode(errors="surrogateescape")
-    escaped = re.sub(rb"[^\w ./]", lambda one: b"\\%03o" % one[0][0], data).decode()
-    # A command substitution would drop a final newline.
-    return f"$'{escaped}'" if text.endswith("\n") else f"\"$(printf '{escaped}')\""
+    names = (one.name or "" for one in found.params if one.opts[0] not in command.split())
+    return {
+        name: given.get(name) for name in names if name in _STORE_OPTIONS and name not in explicit
+    }
 
 
 def show_progress(line: str = "") -> bool:

@@ -17,7 +17,7 @@ from typing import Final
 
 import xxhash
 
-from objstore.cli.output import suggest
+from objstore.config.command_text import format_command
 from objstore.config.volumes import MINIO_NAME, REMOVING_NAME, has_minio_data, volume_of
 from objstore.drive_management.minio_notes import OUTCOME
 from objstore.drive_management.startup.catalog_paths import all_directories
@@ -69,7 +69,7 @@ class Cleanup:
         if not check_store(all_directories(directories)).is_whole:
             raise StartupError(
                 "the store is damaged, or not all of its volumes are named",
-                next_step=f"for details, run: {suggest('check', *self._volumes)}",
+                next_step=f"for details, run: {format_command('check', *self._volumes)}",
             )
         if outcome.content is None:
             self._require_in_store()
@@ -127,7 +127,7 @@ class Cleanup:
             cause = (
                 f"MinIO has written to {drive.volume} since the import, or its files were changed"
             )
-            review = suggest("review-minio", *self._volumes)
+            review = format_command("review-minio", *self._volumes)
             raise StartupError(cause, next_step=f"{_BY_HAND}. For details, run: {review}")
 
 

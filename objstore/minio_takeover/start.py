@@ -12,7 +12,7 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
-from objstore.cli.output import suggest
+from objstore.config.command_text import format_command
 from objstore.config.settings import Settings
 from objstore.config.text import printable
 from objstore.config.volumes import concerns_minio, has_store, volume_of
@@ -108,7 +108,7 @@ def _shown(findings: Findings, settings: Settings) -> list[Finding]:
     if settings.cluster.join or not found:
         return found
     volumes = (one if has_store(volume_of(one)) else volume_of(one) for one in directories)
-    command = suggest("review-minio", *(one.absolute() for one in volumes), acknowledge=True)
+    command = format_command("review-minio", *(one.absolute() for one in volumes), acknowledge=True)
     more = f" and {len(found) - _SHOWN_MAX} more" if len(found) > _SHOWN_MAX else ""
     hint = Finding("", f"to list and accept these findings{more}, {_RUN} {command}")
     return [*found[:_SHOWN_MAX], hint]

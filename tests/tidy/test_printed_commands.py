@@ -23,6 +23,8 @@ VALUE = "1"
 """Stands for an interpolated value."""
 QUOTED = re.compile(r"`objstore-node ([^`]+)`")
 HEADING = re.compile(r"objstore-node [\w -]*?(cannot|could not) [\w ]+:|objstore-node bench: .*")
+BUILDERS = ("suggest", "format_command")
+"""The functions that build a command line from its name, arguments and options."""
 WITHOUT_STORE = {"cli/options.py", "cli/output.py", "cli/minio.py"}
 """They build examples or commands, or write a launcher."""
 PRINTED_BY_CALLER = {f"cli/cluster/{name}.py" for name in ("recover", "status", "wait")} | {
@@ -63,7 +65,7 @@ MEANT_FOR = {
     ("cli/admin/pitr.py", "_NEXT_STEPS"): ("pitr restore",),
     # The text names the command: `make run`, or `job resume` in a value.
     ("cli/errors.py", "--address"): ("serve",),
-    ("server/node.py", "_notices"): ("job resume",),
+    ("server/store_notices.py", "store_notices"): ("job resume",),
     # A command on a stopped store prints it.
     ("server/recorded_settings.py", "--config"): ("master-key add",),
 }
@@ -74,7 +76,9 @@ MEANT_FOR = {
 def product(sources):
     found = (one for one in sources if one.path.startswith("objstore/"))
     return {
-        one.path[9:]: one for one in found if "objstore-node" in one.text or "suggest(" in one.text
+        one.path[9:]: one
+        for one in found
+        if "objstore-node" in one.text or any(f"{name}(" in one.text for name in BUILDERS)
     }
 
 
@@ -139,7 +143,7 @@ def test_suggested_commands_parse(product):
         for call in (
             one
             for one in ast.walk(source.tree)
-            if called(one) == "suggest" and path != "cli/output.py"
+            if called(one) in BUILDERS and path != "cli/output.py"
         ):
             if not isinstance(call.args[0], ast.Constant):
                 assert path == "cli/admin/client.py"  # `require_server` passes one on.
@@ -167,7 +171,7 @@ def test_the_command_line_builds_no_command_by_hand(product):
     """A command with a value needs `suggest`. A constant one can stand in backticks, in a text that passes `with_store`."""
     found = []
     for path, source in product.items():
-        if not path.startswith("cli/") or path in WITHOUT_STORE:
+        if not path.startswith(("cli/", "minio_takeover/")) or path in WITHOUT_STORE:
             continue
         is_passed = path in PRINTED_BY_CALLER or re.search(
             r"with_store|(Startup|Request)Error\(", source.text
