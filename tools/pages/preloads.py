@@ -8,7 +8,7 @@ from pathlib import Path
 __all__ = ["WEB", "page_with_preloads", "preloaded"]
 
 WEB = Path(__file__).resolve().parents[2] / "objstore" / "console" / "web"
-FIRST = ("main.js", "pages/buckets.js")
+FIRST = ("main.js", "pages/buckets/bucket_list.js")
 _IMPORT = re.compile(r"""^(?:import|export)\b[^;"']*?["'](\.[^"']+)["'];""", re.MULTILINE)
 _LINK = '    <link rel="modulepreload" href="{{assets}}/{name}">\n'
 _LINKS = re.compile(r' *<link rel="modulepreload"[^\n]*\n')

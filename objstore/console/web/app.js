@@ -9,10 +9,10 @@ import { Waiting } from "./parts/page.js";
 import { say, Toasts } from "./parts/toast.js";
 import { Fragment, h, useEffect, useRef, useState } from "./preact.js";
 import { href, usePlace } from "./router.js";
-import { areKeysOn, KeysHelp, useKeys } from "./keys.js";
-import { Dock } from "./pages/dock.js";
-import { Notice } from "./pages/notice.js";
-import { EndedSession, SignIn } from "./pages/sign_in.js";
+import { areKeysOn, KeysHelp, useKeys } from "./keyboard.js";
+import { Dock } from "./pages/uploads/progress_panel.js";
+import { Notice } from "./pages/monitoring/health_banner.js";
+import { EndedSession, SignIn } from "./pages/identities/sign_in.js";
 import { hasEnded, isCluster, may, readSession, signOut, useSession } from "./state/session.js";
 import { useStore } from "./state/store.js";
 import { applyTheme, theme } from "./state/theme.js";
@@ -23,31 +23,31 @@ import { LANGUAGES, loadPageTexts, speak, t, useLanguage } from "./texts.js";
 
 /** @type {Record<string, () => Promise<{Page: Page}>>} */
 const PAGES = {
-  overview: () => import("./pages/overview.js"),
-  buckets: () => import("./pages/buckets.js"),
-  browse: () => import("./pages/objects.js"),
-  object: () => import("./pages/object.js"),
-  settings: () => import("./pages/settings.js"),
-  keys: () => import("./pages/my_keys.js"),
-  people: () => import("./pages/people.js"),
-  person: () => import("./pages/person.js"),
-  group: () => import("./pages/group.js"),
-  policies: () => import("./pages/policies.js"),
-  refused: () => import("./pages/refused.js"),
-  shares: () => import("./pages/shares.js"),
-  cluster: () => import("./pages/cluster.js"),
-  activity: () => import("./pages/activity.js"),
-  scrub: () => import("./pages/scrub.js"),
-  snapshots: () => import("./pages/snapshot_summary.js"),
-  backups: () => import("./pages/backups.js"),
-  "master-keys": () => import("./pages/master_keys.js"),
-  targets: () => import("./pages/targets.js"),
-  imports: () => import("./pages/imports.js"),
-  tables: () => import("./pages/tables.js"),
-  metrics: () => import("./pages/metrics.js"),
-  compression: () => import("./pages/compression.js"),
-  load: () => import("./pages/load.js"),
-  transfers: () => import("./pages/transfers.js"),
+  overview: () => import("./pages/monitoring/overview.js"),
+  buckets: () => import("./pages/buckets/bucket_list.js"),
+  browse: () => import("./pages/objects/object_list.js"),
+  object: () => import("./pages/objects/object_details.js"),
+  settings: () => import("./pages/bucket_settings/settings_page.js"),
+  keys: () => import("./pages/access_keys/my_keys.js"),
+  people: () => import("./pages/identities/user_list.js"),
+  person: () => import("./pages/identities/user_details.js"),
+  group: () => import("./pages/identities/group_details.js"),
+  policies: () => import("./pages/policies/policy_list.js"),
+  refused: () => import("./pages/policies/denied_requests.js"),
+  shares: () => import("./pages/objects/share_links.js"),
+  cluster: () => import("./pages/store/drives_and_nodes.js"),
+  activity: () => import("./pages/store/background_jobs.js"),
+  scrub: () => import("./pages/store/scrub.js"),
+  snapshots: () => import("./pages/recovery/snapshot_summary.js"),
+  backups: () => import("./pages/recovery/backups.js"),
+  "master-keys": () => import("./pages/store/master_keys.js"),
+  targets: () => import("./pages/replication/targets.js"),
+  imports: () => import("./pages/replication/imports.js"),
+  tables: () => import("./pages/buckets/iceberg_tables.js"),
+  metrics: () => import("./pages/monitoring/metrics.js"),
+  compression: () => import("./pages/buckets/compression.js"),
+  load: () => import("./pages/monitoring/load_and_limits.js"),
+  transfers: () => import("./pages/uploads/upload_list.js"),
 };
 
 /**

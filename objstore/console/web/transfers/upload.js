@@ -3,9 +3,9 @@
 import { RequestError, send } from "../request.js";
 import { address } from "../s3.js";
 import { checksumOf, FileChangedError } from "./checksums.js";
-import { allRemembered, forget, isSameFile, remember } from "./memory.js";
+import { allRemembered, forget, isSameFile, remember } from "./resumable_uploads.js";
 import { beginUpload, completeUpload, listParts, sendPart } from "./parts.js";
-import { patiently } from "./patience.js";
+import { patiently } from "./retry.js";
 import { inTurn } from "./slots.js";
 
 /** Up to here a file is one request. Each part is at least as large. */
@@ -117,7 +117,7 @@ async function refuseExisting({ bucket, key, signal, waits }) {
  * Return the parts that are there, when they are those of this file; nothing when the server has forgotten the upload.
  *
  * @param {Job} job
- * @param {import("./memory.js").Remembered} known
+ * @param {import("./resumable_uploads.js").Remembered} known
  */
 async function storedParts({ bucket, key, file, signal, waits }, { id, partSize }) {
   let parts;
