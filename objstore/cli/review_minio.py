@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -13,7 +11,6 @@ from objstore.cli.directories import reach_directories
 from objstore.cli.errors import print_startup_error
 from objstore.cli.options import VOLUME, expand_ranges, json_option
 from objstore.cli.output import echo_response
-from objstore.config.volumes import volume_of
 from objstore.model.startup import StartupError
 
 __all__ = ["review_minio"]
@@ -42,10 +39,12 @@ Examples:
 def review_minio(volumes: tuple[Path, ...], *, acknowledge: bool, is_json: bool) -> int:
     import asyncio  # noqa: PLC0415 - keeps `--help` fast
 
+    from objstore.minio_takeover.review import review  # noqa: PLC0415
+
     try:
         named = [*dict.fromkeys(expand_ranges(volumes))]
         with reach_directories(named, imports_minio=True) as directories:
-            found, known, obstacles = asyncio.run(_review(directories, acknowledge=acknowledge))
+            found, known, obstacles = asyncio.run(review(directories, acknowledge=acknowledge))
     except StartupError as error:
         return print_startup_error(error, "The volumes cannot be reviewed:")
     except OSError as error:
@@ -55,28 +54,3 @@ def review_minio(volumes: tuple[Path, ...], *, acknowledge: bool, is_json: bool)
     result = {"findings": found, "acknowledged": known, "obstacles": obstacles}
     echo_response(result, lines or ["No findings."], is_json=is_json)
     return 2 if obstacles else int(bool(found))
-
-
-async def _review(
-    directories: Sequence[Path], *, acknowledge: bool
-) -> tuple[list[str], list[str], list[str]]:
-    """Return the open findings, the acknowledged ones, and what would stop the import."""
-    from objstore.cli.server import translate  # noqa: PLC0415 - keeps `--help` fast
-    from objstore.drive_management.minio_notes import ACKNOWLEDGED  # noqa: PLC0415 - see above
-    from objstore.minio_takeover import findings, importing, state  # noqa: PLC0415 - see above
-
-    current, record = state.read_state(directories)
-    if current is not state.State.SHARED:
-        state.refuse(state.IMPORT_REFUSALS, current, directories)
-    if current in (state.State.MINIO, state.State.IMPORTING):
-        state.refuse(state.START_REFUSALS if acknowledge else {}, current, directories)
-        environ = {**os.environ, "OBJSTORE_IMPORT_MINIO": "true"}
-        server = translate([str(volume_of(one)) for one in directories], {}, environ)
-        differences, obstacles = await importing.try_import(server.settings, server.targets)
-        return differences, [], obstacles
-    store = findings.Findings(directories, record)
-    await store.compare()
-    texts, known = [one.text for one in store.all()], ACKNOWLEDGED.read(directories)
-    if acknowledge:
-        ACKNOWLEDGED.write(directories, known := texts)
-    return [one for one in texts if one not in known], [one for one in texts if one in known], []

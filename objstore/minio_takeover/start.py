@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,11 +27,10 @@ from objstore.model.targets import Target
 from objstore.observability.health import Readiness
 from objstore.operating_system.hung_directories import hangs, on_responding, responding
 from objstore.runtime.tasks import background
+from objstore.server.launch import NodeOpener
 from objstore.server.node import Node
 
-__all__ = ["OpenNode", "open_imported"]
-
-OpenNode = Callable[[Settings, Readiness], AbstractAsyncContextManager[Node]]
+__all__ = ["open_imported"]
 
 _COMPARE_S: Final = 2.0
 """How long a start waits for the comparison of MinIO's files, and the shortest pause between two comparisons."""
@@ -45,7 +44,7 @@ _log = structlog.get_logger("objstore.import")
 
 @asynccontextmanager
 async def open_imported(
-    open_node: OpenNode,
+    open_node: NodeOpener,
     settings: Settings,
     readiness: Readiness,
     *,

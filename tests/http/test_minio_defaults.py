@@ -10,7 +10,8 @@ from urllib.parse import urlencode
 import anyio
 
 from objstore.api.minio import app
-from objstore.cli.server import open_translated, translate
+from objstore.minio_takeover.stand_in import open_translated
+from objstore.minio_takeover.translation import translate
 from objstore.model.errors import QuorumNotReached
 from objstore.observability.health import Readiness
 from objstore.service.buckets.operations import BucketService

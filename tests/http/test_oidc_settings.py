@@ -13,7 +13,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from objstore.api.minio import app
-from objstore.cli.server import translate
+from objstore.minio_takeover.translation import translate
 from objstore.model.instant import MS_PER_DAY
 from objstore.policy.minio import substitute_name
 from objstore.s3.syntax.dates import iso_date

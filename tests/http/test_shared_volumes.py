@@ -9,10 +9,11 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from objstore.cli.server import open_translated, translate
 from objstore.drive_management.directories import DataDirectory
 from objstore.drive_management.monitoring.monitor import DriveState, check_directory
 from objstore.integrity.store_check import check_store
+from objstore.minio_takeover.stand_in import open_translated
+from objstore.minio_takeover.translation import translate
 from objstore.model.errors import DriveUnavailable
 from objstore.observability.health import Readiness
 from objstore.storage.layout import IDENTITY_NAME, is_own_name, read_identity

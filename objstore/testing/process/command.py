@@ -12,7 +12,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from objstore.cli import main as product
+from objstore.cli.main import run_command
+from objstore.cli.serve import read_settings, serve_command
 from objstore.config.platforms import fit_platform
 from objstore.config.settings import Settings
 from objstore.drive_management.file_limit import connections_that_fit
@@ -21,6 +22,7 @@ from objstore.observability.versions import versions
 from objstore.operating_system.clock import SystemClock
 from objstore.replication import isal
 from objstore.runtime.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
+from objstore.server import launch
 from objstore.server.serve import run as run_node
 from objstore.testing.process.control import ControlHandler
 from objstore.testing.process.controlled_clock import ControlledClock
@@ -36,7 +38,7 @@ def run(owner: OwnerLink, *, is_lenient: bool = False, has_aws_rules: bool = Fal
     if is_lenient:
         relax_limits()
     serve = partial(_serve, owner, is_lenient=is_lenient, has_aws_rules=has_aws_rules)
-    product.run_command(product.serve_command(serve))
+    run_command(serve_command(serve))
 
 
 def import_rest() -> None:
@@ -59,7 +61,7 @@ def _serve(
     has_aws_rules: bool,
     **options: Any,
 ) -> int:
-    settings = with_connection_limit(product.read_settings(dirs, config, options))
+    settings = with_connection_limit(read_settings(dirs, config, options))
     settings = replace(settings, workers=settings.workers or 1)  # Test controls need one process.
     settings = fit_platform(settings, is_test_server=True)
     if is_lenient:
@@ -71,7 +73,7 @@ def _serve(
 
     def announce(text: str) -> None:
         gc.enable()  # see `launch`
-        product.announce(text)
+        launch.announce(text)
         owner.send(ready=True, pid=os.getpid())
 
     return run_node(settings, partial(_open, owner), announce=announce)

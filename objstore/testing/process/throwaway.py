@@ -21,8 +21,8 @@ from objstore.testing.process.localstack import READY_LINE, LocalStackApp, with_
 from objstore.testing.process.unsynced import stop_syncing
 
 if TYPE_CHECKING:
-    from objstore.minio_takeover.start import OpenNode
     from objstore.observability.health import Readiness
+    from objstore.server.launch import NodeOpener
     from objstore.server.node import Node
 
 __all__ = ["relax_limits", "throwaway_node"]
@@ -34,7 +34,7 @@ _NOTICE: Final = (
 )
 
 
-def throwaway_node(settings: Settings, open_node: OpenNode) -> tuple[Settings, OpenNode]:
+def throwaway_node(settings: Settings, open_node: NodeOpener) -> tuple[Settings, NodeOpener]:
     """Patch this process, and return the settings and the opener of a new, temporary store. Raises `StartupError`."""
     try:
         scratch = ScratchFolder()
@@ -88,7 +88,7 @@ def _with_setup(settings: Settings) -> tuple[Settings, list[str]]:
 
 @asynccontextmanager
 async def _open(
-    open_node: OpenNode, more: list[str], settings: Settings, readiness: Readiness
+    open_node: NodeOpener, more: list[str], settings: Settings, readiness: Readiness
 ) -> AsyncIterator[Node]:
     async with open_node(settings, readiness) as node:
         notices = (one for one in node.notices if not one.startswith("Durability"))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.cli.server import translate
 from objstore.config.ldap import ldap_problems
 from objstore.config.sources import load_settings
+from objstore.minio_takeover.translation import translate
 from objstore.model.startup import StartupError
 
 VALID = {

@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 
 from objstore.cli.healthcheck import own_url
 from objstore.cli.main import cli
-from objstore.cli.server import translate
 from objstore.config.addresses import Address
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.minio import cluster
@@ -21,6 +20,7 @@ from objstore.config.minio.volumes import VOLUMES_MAX, expand, parse_volumes, pe
 from objstore.config.settings import AccessSettings, Secret, build_settings
 from objstore.config.sources import load_settings
 from objstore.config.validation import check
+from objstore.minio_takeover.translation import translate
 from objstore.model.startup import StartupError
 
 KEYS = {"MINIO_ROOT_USER": "a@b.c", "MINIO_ROOT_PASSWORD": "password"}

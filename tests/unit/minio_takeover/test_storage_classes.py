@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from objstore.cli.server import translate
 from objstore.minio_takeover.storage_classes import REDUCED, STANDARD, translate_standard
+from objstore.minio_takeover.translation import translate
 
 FOUR_BY_FOUR = ["http://n{1...4}/d{1...4}"]
 
