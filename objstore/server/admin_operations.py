@@ -22,21 +22,20 @@ from objstore.admin.store.capacity import capacity_operation
 from objstore.admin.store.clock import clock_operations
 from objstore.admin.store.drives import retire_operation
 from objstore.admin.store.explain import Explainer
-from objstore.admin.store.jobs import activity_operation, throttle_operations
+from objstore.admin.store.jobs import activity_operation, resume_operation, throttle_operations
 from objstore.admin.store.metrics_history import history_operation
 from objstore.admin.store.overview import HealthRequest
+from objstore.admin.store.scrub import ScrubView
 from objstore.admin.store.setup import setup_operations
 from objstore.admin.store.tolerance import tolerance_operations
 from objstore.admin.traffic.load import load_operation
 from objstore.admin.traffic.rate_limits import RateLimitsApi
 from objstore.health.report import HealthReport
-from objstore.jobs.activity import JobActivity
 from objstore.jobs.buckets.compress import CompressionRuns
-from objstore.jobs.monitoring.clock_guard import ClockGuard
-from objstore.jobs.monitoring.metrics_history import History
 from objstore.observability.rejections import Rejections
 from objstore.server.backends.capacity import capacity_reader
 from objstore.server.backends.interface import Backend
+from objstore.server.background import Background
 from objstore.server.client_load import NodeLoad
 from objstore.server.health import HealthMonitor
 from objstore.server.jobs import restore_windows
@@ -49,20 +48,14 @@ from objstore.service.replicas.imports import ImportReports
 __all__ = ["store_operations"]
 
 
-def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
-    backend: Backend,
-    path: RequestPath,
-    activity: JobActivity,
-    health: HealthMonitor,
-    history: History,
-    guard: ClockGuard,
-    load: NodeLoad,
+def store_operations(
+    backend: Backend, path: RequestPath, jobs: Background, load: NodeLoad
 ) -> Iterator[Operation]:
     address = "" if backend.peers is None else backend.peers.address
     capacity = capacity_reader(backend, path)
     yield from capacity.store.operations()
-    yield _health(health)
-    yield backups_operation(health.backups.check, backend.settings, address)
+    yield _health(jobs.health)
+    yield backups_operation(jobs.health.backups.check, backend.settings, address)
     yield _rejections(path)
     yield retire_operation(backend.drive_mark_out, backend.failure_domain)
     yield capacity_operation(capacity)
@@ -82,9 +75,9 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
         ),
     ).operations()
     yield from import_operations(ImportReports(backend.control), path.parts.clock)
-    yield activity_operation(activity)
+    yield activity_operation(jobs.activity)
     yield from throttle_operations(backend.control)
-    yield from clock_operations(guard)
+    yield from clock_operations(jobs.clock_guard)
     yield from RestoreViews(
         backend.control,
         path.gateway.registry,
@@ -93,7 +86,7 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
         path.gateway.directory.quota_of,
         path.parts.ids,
     ).operations()
-    yield history_operation(history, address)
+    yield history_operation(jobs.history, address)
     yield from MasterKeysApi(path.gateway.keys, backend.control).operations()
     yield _root_keys(backend, path)
     yield from LdapApi(path.gateway.ldap, path.gateway.directory.ldap).operations()
@@ -104,6 +97,8 @@ def store_operations(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     yield load_operation(load.usage, *names)
     yield from tolerance_operations(backend.tolerance_handler())
     yield from backend.admin_operations()
+    yield from ScrubView(jobs.scrub).operations()
+    yield resume_operation(jobs.pauses)
 
 
 def _health(monitor: HealthMonitor) -> Operation:

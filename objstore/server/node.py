@@ -1,18 +1,31 @@
-"""The composition root: opens a backend and builds a node on it. Every deployment mode and the test kit use `open_node`."""
+"""The composition root: opens the stores of a node, and builds everything else on them.
+
+`open_node` lists the steps in their order. Every deployment mode, the commands on a stopped store and the test kit use it.
+`objstore.server.serve` adds the ports, the signals and the worker processes.
+
+Each step that opens something pushes its cleanup onto one stack, `Process.stack`. A node therefore closes in the reverse order:
+
+1. The jobs stop, and then the loops that share the client load.
+2. The worker processes exit.
+3. The gateway and the data store close.
+4. The catalog closes.
+5. The backend closes the control store, and records a clean shutdown in the directories. A cluster node closes its directories
+   first, because it opened them after its control store. It then stops its etcd member, and disconnects from its peers last.
+
+A start that fails or is cancelled unwinds the same stack from the point that it has reached.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import apsw
-import structlog
 from msgspec import Struct
 
 from objstore.api.app import NodeApp
@@ -22,17 +35,9 @@ from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drive_management.monitoring.judge import DriveJudge
 from objstore.drive_management.monitoring.sleep import DriveSleep
-from objstore.drive_management.startup.ephemeral import ephemeral_directories
-from objstore.integrity.scrub.service import Scrub
-from objstore.jobs.activity import JobActivity
 from objstore.jobs.healing.repair import Repairer
 from objstore.jobs.job import Job
 from objstore.jobs.monitoring.clock_guard import TRUSTED_TIME, ClockGuard
-from objstore.jobs.monitoring.gauges import DriveGauges
-from objstore.jobs.monitoring.metrics_history import History
-from objstore.jobs.pauses import Pauses
-from objstore.jobs.runner import JobRunner
-from objstore.jobs.security.key_monitor import KeyMonitor
 from objstore.metadata.metrics import register_catalog_metrics
 from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics
 from objstore.metadata.replicas.transfer.copy_status import copies_notice
@@ -42,28 +47,24 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
-from objstore.observability.metrics import Gauge, Metrics
-from objstore.operating_system.hung_directories import responding
+from objstore.observability.metrics import Metrics
 from objstore.replication.coding import block_bytes_max
-from objstore.replication.protection import Protection
 from objstore.runtime.tasks import background
 from objstore.s3.routing.operations import require_sound_table
 from objstore.server.backends.interface import Backend, in_service
+from objstore.server.background import Background, build_background, open_clock_guard, start_jobs
 from objstore.server.client_load import NodeLoad
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
 from objstore.server.gateway.instruments import check_instruments
-from objstore.server.health import HealthMonitor, backup_monitor
 from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
-from objstore.server.jobs import node_jobs, open_scrub
 from objstore.server.minio_metrics import MinioMetrics
 from objstore.server.recorded_settings import record_settings, with_recorded_settings
 from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
-from objstore.server.space import watch_space
+from objstore.server.store_notices import store_notices
 from objstore.server.workers.propagation import propagate_from_main, skip_at_startup
 from objstore.service.targets.registry import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
-from objstore.storage.volume_probe import volume_notices
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
@@ -73,10 +74,7 @@ if TYPE_CHECKING:
 __all__ = ["Node", "open_node"]
 
 _QUICK_START_S: Final = 1.0
-
-_log = structlog.get_logger("objstore.node")
-_STATUS_JOBS: Final = (DriveGauges, KeyMonitor)
-"""Jobs that write nothing, and only collect what `status` shows."""
+"""A start that ends sooner does not pay for reading the program's files. See `_record_program`."""
 
 
 class Node(Struct, frozen=True):
@@ -113,81 +111,97 @@ async def open_node(
     add_targets: Callable[[TargetRegistry], Awaitable[None]] | None = None,
 ) -> AsyncIterator[Node]:
     """Keep a node open for the length of the block. `readiness` shows the progress of its start. Raises `StartupError`."""
+    # 1. Check what needs no store, so that these errors change nothing.
     require_sound_table()
     check_instruments(settings.log)
     setup = setup or _configured_setup(settings, mode)
-    clock = _corrected(clock) if settings.cluster.join else clock
-    started_at, metrics, readiness = clock.now(), Metrics(), readiness or Readiness()
+    if settings.cluster.join:
+        clock = _with_cluster_time(clock)
+    started_at = clock.now()
+
     async with AsyncExitStack() as stack:
-        process = Process(stack, clock, metrics, readiness, mode)
-        backend = await _open_store(process, settings)
-        path, repairer, guard = await _open_path(process, backend)
-        folders = await _prepare_store(process, path, backend)
+        process = Process(stack, clock, Metrics(), readiness or Readiness(), mode)
+        process.supervise_tasks()
+
+        # 2. Open the drives, the control store and the catalog. A cluster node joins its cluster here.
+        backend = await _open_stores(process, settings)
+
+        # 3. Build the data store and the gateway, and create the buckets that the settings name.
+        path, repairer, clock_guard = await _open_request_path(process, backend)
+        bucket_directories = await _apply_settings(process, backend, path)
+
+        # 4. Serve the other processes: the workers of this node, which start later, and the other nodes.
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
         await propagate_from_main(process, path, workers, backend.leases)
         backend.serve_peers(path)
-        history = _history(process, backend, workers)
-        pauses = await _open_pauses(process, backend)
-        scrub = open_scrub(backend, path, repairer, readiness, workers)
-        jobs = node_jobs(
-            backend, path, scrub, pauses, started_at=started_at, trusted_now=guard.earliest
+
+        # 5. Build the jobs, and begin to share the rate limits with the other processes.
+        jobs = await build_background(
+            process,
+            backend,
+            path,
+            repairer=repairer,
+            clock_guard=clock_guard,
+            bucket_directories=bucket_directories,
+            workers=workers,
+            started_at=started_at,
         )
-        jobs += [watch_space(backend, readiness), _key_monitor(process, path)]
-        jobs += filter(None, [*scrub.jobs, guard, history, folders, backup_monitor(backend, clock)])
-        health = HealthMonitor(backend, readiness, scrub, jobs, lambda: activity)
-        runner = JobRunner([*jobs, health], backend.is_coordinator if backend.peers else None)
-        metrics.add(*_process_gauges(workers), *runner.gauges())
-        activity = _job_activity(runner, backend)
-        load = await _node_load(process, backend, path, workers)
-        if add_targets:  # The setup may refer to them.
+        load = await _share_client_load(process, backend, path, workers)
+
+        # 6. Apply the setup file. It may refer to the targets of the environment, so they come first.
+        if add_targets is not None:
             await add_targets(path.gateway.services.targets)
-        applied = await _apply_setup(process, backend, path, setup, started_at)
-        await _start_jobs(process, runner, scrub, backend)
+        setup_notices = await _apply_setup(process, backend, path, setup, started_at)
+
+        # 7. Start the jobs, and report that the node is ready.
+        await start_jobs(process, backend, jobs)
         app = path.gateway.application(backend.settings, endpoints)
-        sources = activity, health, history, guard, scrub, pauses, load
-        console.make = partial(_make_console, backend, path, app, *sources)
-        readiness.become_ready(is_serving=mode is Mode.SERVER)
-        yield Node(
-            app,
-            readiness,
-            backend.root_keys,
-            (*_notices(backend, await backend.protection(), folders, pauses), *applied),
-            metrics,
-            console,
-            workers,
-            sum(bool(one.cause) for one in backend.inventory.counted(is_local=True)),
-            runner.jobs,
-            backend.replica_statistics,
-            path.gateway.services.targets,
-            runner.run_only,
-            clock,
-            backend.control,
-            partial(_setup_runner, backend, path),
+        console.make = partial(_make_console, backend, path, app, jobs, load)
+        process.readiness.become_ready(is_serving=mode is Mode.SERVER)
+
+        protection = await backend.protection()
+        notices = (
+            *store_notices(backend, protection, bucket_directories, jobs.pauses),
+            *setup_notices,
         )
+        yield _node(process, backend, path, jobs, _Served(app, console, workers, notices))
 
 
-async def _open_path(
-    process: Process, backend: Backend
-) -> tuple[RequestPath, Repairer, ClockGuard]:
-    ids = await new_ids(in_service(backend.directories), process.clock)
-    repairer = Repairer(backend.job_catalog, ids, process.clock)
-    guard = await _open_clock_guard(process, backend)
-    path = await open_request_path(
-        process,
-        backend,
-        ids=ids,
-        on_damage=repairer.report_damage,
-        cluster_id=backend.directories.cluster_id,
-        host_id=_host_id(backend),
-        trusted_time=guard.read,
-        propagate=partial(skip_at_startup, process.readiness),
+class _Served(NamedTuple):
+    """The parts of a node that the server attaches to its ports and prints."""
+
+    app: NodeApp
+    console: LazyConsole
+    workers: WorkerGroup | None
+    notices: tuple[str, ...]
+
+
+def _node(
+    process: Process, backend: Backend, path: RequestPath, jobs: Background, served: _Served
+) -> Node:
+    offline_drives = [drive for drive in backend.inventory.counted(is_local=True) if drive.cause]
+    return Node(
+        app=served.app,
+        readiness=process.readiness,
+        root_keys=backend.root_keys,
+        notices=served.notices,
+        metrics=process.metrics,
+        console=served.console,
+        workers=served.workers,
+        offline_count=len(offline_drives),
+        jobs=jobs.runner.jobs,
+        replica_statistics=backend.replica_statistics,
+        targets=path.gateway.services.targets,
+        run_job=jobs.runner.run_only,
+        clock=process.clock,
+        control=backend.control,
+        setup_runner=partial(_setup_runner, backend, path),
     )
-    repairer.serve(path.data)
-    return path, repairer, guard
 
 
 def _configured_setup(settings: Settings, mode: Mode) -> Setup | None:
+    """Load the setup file that the settings name. Only a server applies one at its start."""
     if settings.s3.setup_file is None or mode is not Mode.SERVER:
         return None
     from objstore.setup.file import load_setup
@@ -195,31 +209,15 @@ def _configured_setup(settings: Settings, mode: Mode) -> Setup | None:
     return load_setup(settings.s3.setup_file)
 
 
-def _setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
-    from objstore.server.setup import setup_runner
-
-    return setup_runner(backend, path)
-
-
-async def _apply_setup(
-    process: Process, backend: Backend, path: RequestPath, setup: Setup | None, started_at: Instant
-) -> list[str]:
-    if setup is None:
-        return []
-    from objstore.server.setup import apply_at_start
-
-    return [await apply_at_start(process, backend, path, setup, started_at)]
-
-
-def _corrected(clock: Clock) -> Clock:
-    """A clock that is not a machine's, such as a test's, is used as it is."""
+def _with_cluster_time(clock: Clock) -> Clock:
+    """Wrap the machine's clock, so that it can follow the time of the other nodes. A test's clock is returned as it is."""
     from objstore.cluster.cluster_time import CorrectedClock, MachineClock
 
     return CorrectedClock(clock) if isinstance(clock, MachineClock) else clock
 
 
-async def _open_store(process: Process, settings: Settings) -> Backend:
-    process.supervise_tasks()
+async def _open_stores(process: Process, settings: Settings) -> Backend:
+    """Open the backend, and publish the state of its catalog. A server also begins to measure its drives."""
     try:
         backend = await _open_backend(process, settings)
     except PlacementError as error:
@@ -235,43 +233,18 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
         "replica-copies", lambda: copies_notice(backend.replica_statistics().copy_problems)
     )
     if process.mode is not Mode.SERVER:
+        # A command on a stopped store must write as the server does.
         settings = await with_recorded_settings(backend.control, backend.settings)
         return replace(backend, settings=settings)
     _check_block_size(backend)
-    local = backend.directories
+    directories = backend.directories
     sleep = DriveSleep(
-        local.drives, backend.catalog_writers, is_enabled=settings.storage.drive_sleep
+        directories.drives, backend.catalog_writers, is_enabled=settings.storage.drive_sleep
     )
-    local.is_asleep = sleep.is_asleep
-    judge = DriveJudge(local.drives, backend.cluster_drives(), backend.replica_host(), sleep)
+    directories.is_asleep = sleep.is_asleep
+    judge = DriveJudge(directories.drives, backend.cluster_drives(), backend.replica_host(), sleep)
     await process.start(judge.run)
     return backend
-
-
-def _check_block_size(backend: Backend) -> None:
-    """Reject a block size that the redundancy scheme cannot store. The scheme is known only once the store is open."""
-    scheme, size = backend.rings.scheme, backend.settings.storage.block_bytes
-    if size > (most := block_bytes_max(scheme)):
-        shards = "one shard" if scheme.k == 1 else f"{scheme.k} data shards"
-        raise StartupError(
-            f"block_bytes: {size // MIB} MiB is too large, because this store puts each block into {shards} "
-            f"of at most {SHARD_PAYLOAD_BYTES_MAX // MIB} MiB",
-            next_step=f"set block_bytes to {most // MIB}MiB or less; existing objects keep their block size",
-        )
-
-
-async def _start_jobs(process: Process, runner: JobRunner, scrub: Scrub, backend: Backend) -> None:
-    """A node that a command opens on a stopped store only collects its status."""
-    if process.mode is Mode.SERVER:
-        for job in runner.jobs:
-            job.are_drives_asleep = backend.directories.is_asleep
-        await process.start(runner.run)
-        process.readiness.tasks.restarts_max = inf  # The start can no longer hang on a loop.
-    else:
-        for job in runner.jobs:
-            if isinstance(job, _STATUS_JOBS):
-                await job.work()
-        await scrub.refresh()
 
 
 async def _open_backend(process: Process, settings: Settings) -> Backend:
@@ -304,51 +277,48 @@ async def _record_program() -> None:
     await asyncio.to_thread(running)
 
 
+def _check_block_size(backend: Backend) -> None:
+    """Reject a block size that the redundancy scheme cannot store. The scheme is known only once the store is open."""
+    scheme = backend.rings.scheme
+    block_bytes = backend.settings.storage.block_bytes
+    largest_bytes = block_bytes_max(scheme)
+    if block_bytes > largest_bytes:
+        shards = "one shard" if scheme.k == 1 else f"{scheme.k} data shards"
+        raise StartupError(
+            f"block_bytes: {block_bytes // MIB} MiB is too large, because this store puts each block into {shards} "
+            f"of at most {SHARD_PAYLOAD_BYTES_MAX // MIB} MiB",
+            next_step=f"set block_bytes to {largest_bytes // MIB}MiB or less; existing objects keep their block size",
+        )
+
+
+async def _open_request_path(
+    process: Process, backend: Backend
+) -> tuple[RequestPath, Repairer, ClockGuard]:
+    """Open the request path, with the two jobs that it needs: one receives its damage reports, and one keeps the trusted time."""
+    ids = await new_ids(in_service(backend.directories), process.clock)
+    repairer = Repairer(backend.job_catalog, ids, process.clock)
+    clock_guard = await open_clock_guard(process, backend)
+    path = await open_request_path(
+        process,
+        backend,
+        ids=ids,
+        on_damage=repairer.report_damage,
+        cluster_id=backend.directories.cluster_id,
+        host_id=_host_id(backend),
+        trusted_time=clock_guard.read,
+        propagate=partial(skip_at_startup, process.readiness),
+    )
+    repairer.serve(path.data)
+    return path, repairer, clock_guard
+
+
 def _host_id(backend: Backend) -> bytes:
     cluster_id = "" if backend.peers is None else backend.directories.cluster_id
     return new_host_id(os.urandom(HOST_ID_BYTES), cluster_id)
 
 
-async def _open_clock_guard(process: Process, backend: Backend) -> ClockGuard:
-    peers, directories = backend.peers, backend.directories
-    node_id = directories.node_id if backend.settings.storage.dirs else None
-    correction_ms: Callable[[], int] = int
-    if peers is not None:
-        from objstore.cluster.cluster_time import CorrectedClock
-
-        if isinstance(process.clock, CorrectedClock):
-            correction_ms = process.clock.error_ms
-    others = peers.others if peers else ()
-    guard = ClockGuard(process.clock, backend.control, node_id, others, correction_ms)
-    await guard.load()
-    if peers is not None:
-        guard.register(peers.router)
-    process.readiness.add_notice("clock", guard.notice)
-    return guard
-
-
-async def _open_pauses(process: Process, backend: Backend) -> Pauses:
-    pauses = Pauses(backend.control)
-    await pauses.refresh()
-    process.readiness.add_notice("paused", pauses.notice)
-    process.metrics.add(pauses.gauge())
-    return pauses
-
-
-def _history(process: Process, backend: Backend, workers: WorkerGroup | None) -> History:
-    node_id = backend.directories.node_id
-    gather = None if workers is None else workers.gather
-    return History(process.metrics, process.clock, backend.control, node_id, gather=gather)
-
-
-def _key_monitor(process: Process, path: RequestPath) -> KeyMonitor:
-    monitor = KeyMonitor(path.gateway.keys, process.clock)
-    process.readiness.add_notice("master-keys", monitor.notice)
-    return monitor
-
-
-async def _prepare_store(
-    process: Process, path: RequestPath, backend: Backend
+async def _apply_settings(
+    process: Process, backend: Backend, path: RequestPath
 ) -> BucketDirectories | None:
     """Apply a server's settings to the store. Return the job that watches for bucket directories, if that is enabled."""
     if process.mode is not Mode.SERVER:
@@ -392,9 +362,10 @@ async def _open_endpoints(
     return endpoints, workers
 
 
-async def _node_load(
+async def _share_client_load(
     process: Process, backend: Backend, path: RequestPath, workers: WorkerGroup | None
 ) -> NodeLoad:
+    """Start the loops that divide the rate limits and the concurrency limit among the processes of all nodes."""
     scheduler = path.gateway.scheduler
     load = NodeLoad(scheduler.accounts)
     await process.start(partial(scheduler.accounts.share_limits, load.report_demands))
@@ -406,78 +377,33 @@ async def _node_load(
     return load
 
 
-def _job_activity(runner: JobRunner, backend: Backend) -> JobActivity:
-    peers = () if backend.peers is None else backend.peers.others
-    activity = JobActivity(runner, peers, lambda: backend.replica_statistics().unaligned)
-    if backend.peers is not None:
-        activity.register(backend.peers.router)
-    return activity
+async def _apply_setup(
+    process: Process, backend: Backend, path: RequestPath, setup: Setup | None, started_at: Instant
+) -> list[str]:
+    """Apply the setup file, if there is one. Return the lines for the banner."""
+    if setup is None:
+        return []
+    from objstore.server.setup import apply_at_start
+
+    return [await apply_at_start(process, backend, path, setup, started_at)]
 
 
-def _process_gauges(workers: WorkerGroup | None) -> Iterator[Gauge]:
-    yield Gauge(
-        "objstore_requests_recognised",
-        "Deprecated and always 0. It counted the requests of a fast path that no longer exists.",
-        lambda: 0,
-    )
-    yield Gauge(
-        "objstore_restart_wanted",
-        "1 if a worker exited and is not restarted, because an upgrade replaced the program.",
-        lambda: float(workers is not None and bool(workers.replaced_by())),
-    )
-    yield Gauge(
-        "objstore_workers_down",
-        "Worker processes that have exited and do not serve again yet.",
-        lambda: 0 if workers is None else workers.down(),
-    )
+def _setup_runner(backend: Backend, path: RequestPath) -> SetupRunner:
+    from objstore.server.setup import setup_runner
+
+    return setup_runner(backend, path)
 
 
-def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
-    backend: Backend,
-    path: RequestPath,
-    app: NodeApp,
-    activity: JobActivity,
-    health: HealthMonitor,
-    history: History,
-    guard: ClockGuard,
-    scrub: Scrub,
-    pauses: Pauses,
-    load: NodeLoad,
+def _make_console(
+    backend: Backend, path: RequestPath, app: NodeApp, jobs: Background, load: NodeLoad
 ) -> ConsoleApps:
-    from objstore.admin.store.jobs import resume_operation
-    from objstore.admin.store.scrub import ScrubView
+    """Import and build the console and the admin API. This runs on a thread, after the start or at their first request."""
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console
 
-    operations = list(store_operations(backend, path, activity, health, history, guard, load))
-    operations += [*ScrubView(scrub).operations(), resume_operation(pauses)]
+    operations = list(store_operations(backend, path, jobs, load))
     apps = mount_console(path.gateway, app, operations)
-    wrap = path.gateway.instruments.wrap
-    return apps._replace(console=wrap(apps.console, "console"), api=wrap(apps.api, "admin"))
-
-
-def _notices(
-    backend: Backend, protection: Protection, folders: BucketDirectories | None, pauses: Pauses
-) -> Iterator[str]:
-    settings = backend.settings
-    if not backend.is_removed():
-        yield f"Durability    {backend.describe_durability()}"
-        if len(backend.rings.current.members) > 1:
-            yield f"Lost drives   {protection.text()} (at full redundancy)"
-        if text := protection.catalog_text():
-            yield f"Catalog       {text}"
-    yield from backend.notices
-    yield from backend.root_key_manager.notices()
-    if notice := pauses.notice():
-        yield f"PAUSED        {notice} with this store's --data and --url"
-    if not settings.dev:
-        for directory, cause in ephemeral_directories(
-            responding(settings.storage.all_dirs)
-        ).items():
-            _log.warning("data_will_not_last", directory=str(directory), cause=cause)
-            yield f"TEMPORARY     {directory} {cause}"
-    for directory, lack in volume_notices(responding(settings.storage.all_dirs)):
-        yield f"Filesystem    {directory} {lack}"
-    yield from backend.inventory.notices()
-    for folder, cause in folders.rejected.items() if folders else ():
-        yield f"NOT SERVED    {folder} {cause}"
+    instrument = path.gateway.instruments.wrap
+    return ConsoleApps(
+        console=instrument(apps.console, "console"), api=instrument(apps.api, "admin")
+    )

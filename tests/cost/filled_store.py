@@ -20,7 +20,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.state_machine import commands as c
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import ExtentBody, InlineBody, Misplaced, Scheme
-from objstore.server import node
+from objstore.server import background
 from tests.kit.catalogues.commands import CommandKit
 from tests.model.client import HOST, ROOT, SECRET
 from tests.model.clock import SECOND, MovedClock, now_ms
@@ -66,13 +66,13 @@ class FilledStore:
         self.size, self.patch, self.clock = size, patch, MovedClock(patch)
         self.clock.advance_to_morning()
         self.buckets, self.kits, self.written = {}, {}, {}
-        build_jobs = node.node_jobs
+        build_jobs = background.node_jobs
 
         def remember_parts(backend, path, scrub, *others, **options):
             self.backend, self.path, self.scrub = backend, path, scrub
             return build_jobs(backend, path, scrub, *others, **options)
 
-        patch.setattr(node, "node_jobs", remember_parts)
+        patch.setattr(background, "node_jobs", remember_parts)
         patch.setattr(JobRunner, "run", lambda _: asyncio.Event().wait())
         self.store = Store(Shape(1, 2), home)
         server = self.store.servers[0]

@@ -42,7 +42,7 @@ __all__ = [
 EXIT_IN_ORDER: Final = 0
 EXIT_REQUESTS_CUT: Final = 1
 UNDO_S: Final = 5.0
-"""What a start may take to undo itself: a directory that hangs must not keep the process."""
+"""The time that a cancelled start has to close what it has opened. A hung directory must not keep the process alive."""
 _POLL_S: Final = 0.1
 _FLUSH_S: Final = 1.0
 """The time for writing the last lines of the log."""
@@ -85,37 +85,39 @@ class ShutdownSignals:
     """Records a shutdown request, and cancels a startup that is in progress. Create it in the task that runs the startup."""
 
     def __init__(self) -> None:
-        self.asked = asyncio.Event()
+        self.shutdown_requested = asyncio.Event()
         self._is_ending = False
-        """Like `asked`, but also set while the event loop is blocked."""
-        self._start = asyncio.current_task()
+        """Like `shutdown_requested`, but also set while the event loop is blocked."""
+        self._starting_task = asyncio.current_task()
 
-    def has_started(self) -> None:
-        """Let the end wait for requests from now on."""
-        self._start = None
+    def mark_started(self) -> None:
+        """Record that the start is complete. From now on, a signal cancels nothing, and only sets `shutdown_requested`."""
+        self._starting_task = None
 
     @contextmanager
-    def heard(
+    def handling(
         self, reload: Callable[[], None], reject_requests: Callable[[], None]
     ) -> Iterator[None]:
         """Handle signals during the block. While the event loop is blocked, a thread calls `reject_requests` repeatedly."""
         loop = asyncio.get_running_loop()
         terminal = StartTerminal()
+        context = copy_context()
 
-        def hang_up() -> None:
+        def on_hang_up() -> None:
             if terminal.was_closed():
-                self._ask()
+                self._request_shutdown()
             else:
                 reload()
 
         def on_signal(number: int) -> None:
+            """Pass a signal from the watchdog's thread to the event loop."""
             if number in machine.HANG_UP_SIGNALS:
-                loop.call_soon_threadsafe(hang_up, context=context)
+                loop.call_soon_threadsafe(on_hang_up, context=context)
             elif self._is_ending:
-                os._exit(_SIGNALLED + number)  # every acknowledged write is durable already
+                os._exit(_SIGNALLED + number)  # Every acknowledged write is durable already.
             else:
                 self._is_ending = True
-                loop.call_soon_threadsafe(self._ask, context=context)
+                loop.call_soon_threadsafe(self._request_shutdown, context=context)
 
         def while_blocked() -> None:
             if self._is_ending:
@@ -123,22 +125,20 @@ class ShutdownSignals:
                 os._exit(EXIT_REQUESTS_CUT)
             reject_requests()
 
-        context = copy_context()
         try:
             with Watchdog(_HANDLED, on_signal, while_blocked).running():
                 yield
         finally:
-            for (
-                number
-            ) in machine.HANG_UP_SIGNALS:  # It must not interrupt the rest of the shutdown.
+            # A hangup must not interrupt the rest of the shutdown.
+            for number in machine.HANG_UP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)
 
-    def _ask(self) -> None:
-        if self.asked.is_set():
+    def _request_shutdown(self) -> None:
+        if self.shutdown_requested.is_set():
             return
         self._is_ending = True
-        self.asked.set()
-        if self._start is not None:
+        self.shutdown_requested.set()
+        if self._starting_task is not None:
             _log.info("start_given_up")
-            self._start.cancel()
+            self._starting_task.cancel()
             asyncio.get_running_loop().call_later(UNDO_S, os._exit, EXIT_IN_ORDER)

@@ -21,7 +21,7 @@ def test_a_start_that_cannot_be_undone_is_left(monkeypatch):
     async def start():
         signals, left = ShutdownSignals(), asyncio.Event()
         monkeypatch.setattr(os, "_exit", lambda code: (codes.append(code), left.set()))
-        with signals.heard(lambda: None, lambda: None):
+        with signals.handling(lambda: None, lambda: None):
             try:
                 signal.raise_signal(signal.SIGTERM)
                 await asyncio.sleep(20)

@@ -14,8 +14,8 @@ from objstore.config.settings import Secret, build_settings
 from objstore.observability.metrics import Metrics
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
+from objstore.server.background import _process_gauges
 from objstore.server.http.listener import Listener
-from objstore.server.node import _process_gauges
 from objstore.server.workers import supervisor
 from objstore.server.workers.group import WorkerGroup
 from objstore.server.workers.messages import Assignment
