@@ -27,7 +27,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from objstore.cli.bench.local_server import free_port
+from objstore.bench.local_server import free_port
 from objstore.model.limits import KIB, MIB
 from tests.kit.waiting import wait_until
 

@@ -35,7 +35,7 @@ from benchmarks.sdk_servers import (
     running,
     start_objstore,
 )
-from objstore.cli.bench.local_server import free_port
+from objstore.bench.local_server import free_port
 from objstore.config.quantities import parse_size
 from objstore.model.limits import KIB, MIB
 

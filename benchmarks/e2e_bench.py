@@ -21,12 +21,12 @@ from pathlib import Path
 
 import uvloop
 
+from objstore.bench.local_server import LocalServer, serving
 from objstore.bench.machine import commit, file_system, machine
 from objstore.bench.results import Figures
 from objstore.bench.session import Plan, Screen, run_plan
 from objstore.bench.signer import Credentials
 from objstore.bench.target import Target, parse_endpoint
-from objstore.cli.bench.local_server import LocalServer, serving
 from objstore.config.quantities import parse_duration
 from objstore.config.settings import Secret
 from objstore.model.limits import KIB, MIB

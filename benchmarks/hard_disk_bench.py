@@ -29,8 +29,8 @@ from benchmarks import sdk_servers
 from benchmarks.hard_disk_device import BYTES_PER_S, SEEK_S, hard_disk, isolate_mounts, mounted
 from benchmarks.sdk_load import SDKS, Case, Request, reads, start_client, uploads
 from benchmarks.sdk_servers import Server, Shape
+from objstore.bench.local_server import free_port
 from objstore.bench.machine import commit, machine
-from objstore.cli.bench.local_server import free_port
 from objstore.model.limits import KIB, MIB
 
 WORKLOADS = ((8 * KIB, 400, 16), (300 * KIB, 200, 16), (8 * MIB, 32, 4), (MIB, 400, 200))

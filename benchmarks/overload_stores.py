@@ -21,9 +21,9 @@ from benchmarks.memory_cap import MemoryCap
 from benchmarks.overload_load import Tenant, put, send_all
 from benchmarks.sdk_load import ACCESS_KEY, SECRET_KEY
 from benchmarks.sdk_servers import Shape
+from objstore.bench.local_server import free_port
 from objstore.bench.signer import Credentials
 from objstore.bench.target import Target
-from objstore.cli.bench.local_server import free_port
 from objstore.config.settings import Secret
 from tests.kit.machines.files import wipe
 from tests.kit.waiting import wait_until

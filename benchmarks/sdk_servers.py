@@ -18,9 +18,9 @@ from typing import NamedTuple
 from benchmarks.e2e_bench import memory, session_pids
 from benchmarks.sdk_load import ACCESS_KEY, BUCKET, SECRET_KEY, Client, Request
 from objstore.bench.bucket import Store
+from objstore.bench.local_server import free_port
 from objstore.bench.signer import Credentials
 from objstore.bench.target import Target
-from objstore.cli.bench.local_server import free_port
 from objstore.config.settings import Secret
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError

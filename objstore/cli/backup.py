@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import tempfile
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
 import msgspec
 
+from objstore.backup.creating.follow_up import (
+    after_command,
+    after_trial,
+    cause_of,
+    is_complete,
+    result_of,
+)
+from objstore.backup.filesystems import filesystem_of
 from objstore.cli.backup_output import (
     ProgressLine,
     describe_contents,
     describe_keys,
-    filesystem_of,
     progress_option,
     report,
     report_replicas,
@@ -27,13 +33,13 @@ from objstore.cli.options import DIRECTORY, VOLUME, WatchedDirectory, expand_ran
 from objstore.cli.output import json_result, show_progress, with_store
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
-from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.plural import counted
 from objstore.model.reports.backup_result import BackupResult
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
     from objstore.backup.creating.folder import Backup
+    from objstore.backup.creating.remote_cluster import RemoteCluster
     from objstore.backup.manifest import BackupManifest
 
 __all__ = ["backup"]
@@ -178,24 +184,25 @@ def backup(  # noqa: PLR0913 - one for each option
     is_json: bool,
     **given: str | None,
 ) -> int:
-    from objstore.backup.creating.folder import Request  # noqa: PLC0415 - likewise
-    from objstore.cli.backup_stores import ClusterStore, StandaloneStore, prepare_process  # noqa: PLC0415 - keeps --help fast
+    from objstore.backup.creating.folder import Request  # noqa: PLC0415 - keeps --help fast
+    from objstore.backup.creating.stores import ClusterStore, StandaloneStore  # noqa: PLC0415
+    from objstore.cli.directories import reach_store  # noqa: PLC0415
 
     if (dirs or catalog_dirs) and (config or any(given.values())):
         raise click.UsageError(
             "Pass either the directories of a standalone store or a cluster node. For a cluster, omit the directories."
         )
-    prepare_process()
+    _prepare_process()
     began_s, line = time.monotonic(), ProgressLine("saved", is_logged=logs_progress)
     kept = 0 if trial_restore else keep or 0
     request = Request(to, kept, verify_percent, excluded_buckets, line.show, line.show_catalog)
-    store: StandaloneStore | ClusterStore = ClusterStore(given, config)
+    store: StandaloneStore | ClusterStore = ClusterStore(partial(_find_cluster, given, config))
     try:
         if not (dirs or catalog_dirs or any(given.values())):
             dirs = _standalone_directories(config)
         if dirs or catalog_dirs:
             store = StandaloneStore(
-                expand_ranges([*dirs, *catalog_dirs]),
+                partial(reach_store, expand_ranges([*dirs, *catalog_dirs])),
                 is_one_copy=is_one_copy,
                 is_salvage=without_majority,
             )
@@ -207,7 +214,13 @@ def backup(  # noqa: PLR0913 - one for each option
         made = store.save(request)
         if trial_restore:
             trial_line = ProgressLine("restored", is_logged=logs_progress)
-            made = _after_trial(made, trial_restore, keep or 0, trial_line)
+            made = after_trial(
+                made,
+                trial_restore,
+                keep or 0,
+                progress=trial_line.show,
+                catalog_progress=trial_line.show_catalog,
+            )
     except StartupError as error:
         show_progress()
         code = print_startup_error(error, "No backup was created:")
@@ -216,24 +229,36 @@ def backup(  # noqa: PLR0913 - one for each option
         return code
     finally:
         show_progress()
-    if then and _is_complete(made):
-        made = _after_command(made, then, is_json=is_json)
+    if then and is_complete(made):
+        made = after_command(made, then, is_json=is_json)
     with json_result(is_json=is_json) as result:
         result.update(_summary(made))
         _describe(made, store.filesystems, is_tried=bool(trial_restore))
-        outcome = _result_of(made, has_command=bool(then))
+        outcome = result_of(made, has_command=bool(then))
         is_recorded = _try_to_record(store.record, outcome, began_s)
-        result["is_recorded"] = is_recorded and _is_complete(made)
+        result["is_recorded"] = is_recorded and is_complete(made)
     return _report_faults(made, _CLUSTER_LOST_STEP if made.manifest.is_cluster else _LOST_STEP)
 
 
-def _is_complete(made: Backup) -> bool:
-    return not (made.warnings or made.manifest.unreadable)
+def _prepare_process() -> None:
+    from objstore.config.settings import LogSettings  # noqa: PLC0415 - see the module docstring
+    from objstore.observability.logs import configure_logs  # noqa: PLC0415
+    from objstore.server.process.allocator import share_one_heap  # noqa: PLC0415
+
+    share_one_heap()
+    # Peers log their connections, and a trial restore its rings.
+    configure_logs(LogSettings(log_level="error"))
+
+
+def _find_cluster(given: Mapping[str, str | None], config: Path | None) -> RemoteCluster:
+    from objstore.cli.cluster.discovery import find_cluster  # noqa: PLC0415 - 12 MB that a standalone store does not need
+
+    return find_cluster(given, os.environ, config)
 
 
 def _summary(made: Backup) -> dict[str, object]:
     return {
-        "is_complete": _is_complete(made),
+        "is_complete": is_complete(made),
         "folder": str(made.folder),
         "shards": made.manifest.shards,
         "copied_bytes": made.copied_bytes,
@@ -256,7 +281,7 @@ def _describe(made: Backup, filesystems: Collection[object], *, is_tried: bool) 
         f"{made.folder}: {counted(manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
     )
     _describe_verification(manifest)
-    if is_tried and _is_complete(made):
+    if is_tried and is_complete(made):
         click.echo("The trial restore read the whole backup.")
     describe_contents(manifest)
     describe_keys([made.folder / drive.folder for drive in manifest.drives])
@@ -299,30 +324,6 @@ def _standalone_directories(config: Path | None) -> tuple[Path, ...]:
     return () if settings.cluster.peer_address else settings.storage.all_dirs
 
 
-def _after_command(made: Backup, command: str, *, is_json: bool) -> Backup:
-    output = 2 if is_json else None
-    if code := subprocess.call(command, shell=True, cwd=made.folder, stdout=output):  # noqa: S602 - the operator's command
-        warning = f"the command of --then exited with {code}. The local backup is intact, but does not count as complete"
-        return made._replace(warnings=(warning,))
-    return made
-
-
-def _result_of(made: Backup, *, has_command: bool) -> BackupResult:
-    manifest = made.manifest
-    return BackupResult(
-        outcome="complete" if _is_complete(made) else "incomplete",
-        folder=str(made.folder.absolute()),
-        is_one_copy=manifest.is_one_copy,
-        buckets=made.buckets_count,
-        excluded_buckets=manifest.excluded_buckets,
-        shards=manifest.shards,
-        copied_bytes=made.copied_bytes,
-        verified_percent=manifest.verified_percent,
-        ran_command=has_command and _is_complete(made),
-        problems=(*made.warnings, *(f"{name} is unreadable" for name in manifest.unreadable)),
-    )
-
-
 def _try_to_record(
     record: Callable[[BackupResult], None], result: BackupResult, began_s: float
 ) -> bool:
@@ -331,39 +332,9 @@ def _try_to_record(
         record(msgspec.structs.replace(result, duration_s=time.monotonic() - began_s))
     except (OSError, StartupError) as error:
         if result.outcome == "complete":
-            cause = _cause_of(error)
+            cause = cause_of(error)
             click.echo(
                 f"Note: the store could not record this backup, and may report it as overdue: {cause}"
             )
         return False
     return True
-
-
-def _cause_of(error: StartupError | OSError) -> str:
-    return "; ".join(error.causes) if isinstance(error, StartupError) else str(error)
-
-
-def _after_trial(made: Backup, scratch: Path, keep: int, line: ProgressLine) -> Backup:
-    """Restore a new backup, and apply `keep` only if that finds no problem."""
-    from objstore.backup.creating.folder import clean_up  # noqa: PLC0415 - see the module docstring
-    from objstore.backup.restoring.restore import restore_backup  # noqa: PLC0415 - likewise
-
-    try:
-        with tempfile.TemporaryDirectory(dir=scratch, ignore_cleanup_errors=True) as folder:
-            paths = {Path(folder, one.folder): one.drive_id for one in made.manifest.drives}
-            found = restore_backup(
-                made.folder,
-                [path for path, drive in paths.items() if not is_catalog_drive(drive)],
-                catalog_dirs=[path for path, drive in paths.items() if is_catalog_drive(drive)],
-                as_new=True,
-                progress=line.show,
-                catalog_progress=line.show_catalog,
-            )
-        problems = [*found.warnings, *found.damaged, *found.unreadable]
-    except (StartupError, OSError) as error:
-        problems = [f"{_cause_of(error)} in {scratch}"]
-    if problems or made.warnings or made.manifest.unreadable:
-        return made._replace(
-            warnings=(*made.warnings, *(f"trial restore: {one}" for one in problems))
-        )
-    return clean_up(made, keep)

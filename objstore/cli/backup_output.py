@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -14,7 +13,6 @@ import click
 from objstore.cli.healing import duration_text
 from objstore.cli.output import show_progress, with_store
 from objstore.config.text import printable
-from objstore.operating_system.machine.filesystems import zfs_pool
 
 if TYPE_CHECKING:
     from objstore.backup.manifest import BackupManifest
@@ -23,7 +21,6 @@ __all__ = [
     "ProgressLine",
     "describe_contents",
     "describe_keys",
-    "filesystem_of",
     "progress_option",
     "report",
     "report_replicas",
@@ -96,13 +93,6 @@ class ProgressLine:
         if not show_progress(text) and self._is_logged and time.monotonic() >= self._log_at_s:
             self._log_at_s = time.monotonic() + _LOG_S
             click.echo(text, err=True)
-
-
-def filesystem_of(directory: Path) -> int | str | None:
-    """Return a value that directories on one filesystem or ZFS pool share, or None for a failed drive."""
-    with suppress(OSError):
-        return zfs_pool(directory) or directory.stat().st_dev
-    return None
 
 
 def describe_contents(manifest: BackupManifest) -> None:

@@ -226,7 +226,7 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
 )
 @json_option
 def healthcheck(url: str | None, config: Path | None, timeout_s: float, *, is_json: bool) -> int:
-    from objstore.cli.healthcheck import ask_readiness, own_url  # noqa: PLC0415
+    from objstore.health.readiness_probe import ask_readiness, own_url  # noqa: PLC0415
 
     try:
         asked = url or own_url(os.environ, config)

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from objstore.backup.filesystems import filesystem_of
 from objstore.cli.admin.jobs import paused_note
 from objstore.cli.backup_output import (
     ProgressLine,
     describe_contents,
     describe_keys,
-    filesystem_of,
     progress_option,
     report,
     report_replicas,

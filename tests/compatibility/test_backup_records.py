@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from objstore.cli.cluster.backup_source import RemoteCluster
+from objstore.backup.creating.remote_cluster import RemoteCluster
 from objstore.config.cluster_secret import read_secret_file
 from objstore.drive_management.last_backup import write_last_backup
 from objstore.model.reports.backup_result import BackupResult

@@ -14,7 +14,7 @@ from objstore.backup.creating.cluster import create_cluster_backup
 from objstore.backup.creating.create import create_backup
 from objstore.backup.creating.folder import Request
 from objstore.backup.restoring.restore import restore_backup
-from objstore.cli.cluster.backup_source import find_cluster
+from objstore.cli.cluster.discovery import find_cluster
 from objstore.metadata.sqlite.reader import CatalogReader
 from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.fakes.cluster_front import ClusterFront

@@ -10,7 +10,7 @@ import apsw
 import boto3
 import pytest
 
-from objstore.cli.cluster import check as cluster_check
+from objstore.integrity import cluster_walk
 from objstore.integrity.cluster_check import SeenSlice
 from objstore.integrity.extent_check import DriveFindings
 from objstore.integrity.store_check import StoreCheck, check_store
@@ -157,12 +157,12 @@ def test_check_counts_all_faults_and_names_the_first(store, monkeypatch):
 
 def test_cluster_check_counts_all_faults_and_names_the_first(monkeypatch):
     monkeypatch.setattr("objstore.integrity.extent_check.SHARDS_NAMED_MAX", 4)
-    monkeypatch.setattr(cluster_check, "OBJECTS_NAMED_MAX", 7)
+    monkeypatch.setattr(cluster_walk, "OBJECTS_NAMED_MAX", 7)
     result, drives = StoreCheck([]), {}
     for _ in range(10):
         faults = DriveFindings(missing=["a", "b", "c"], damaged=["d"])
         seen = SeenSlice(partitions=1, drives={"drive": faults}, unreadable=["x", "y"])
-        cluster_check._add(result, drives, seen)
+        cluster_walk._add(result, drives, seen)
     drive = drives["drive"]
     assert (len(drive.missing), drive.missing_count, drive.damaged_count) == (4, 30, 10)
     assert (len(result.unreadable), result.more_unreadable) == (7, 13)

@@ -9,7 +9,7 @@ from random import Random
 import apsw
 import pytest
 
-from objstore.cli.cluster import backup_source
+from objstore.backup.creating import remote_cluster
 from objstore.metadata.nodes import copy_sources
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.hosting.trust import ReplicaTrust
@@ -126,7 +126,7 @@ def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, m
     check = store.command("cluster", "check", *peer_options(store))
     assert (check.code, "scrub start --wait" in check.stdout + check.stderr) == (1, True), check
     with monkeypatch.context() as patch:
-        patch.setattr(backup_source, "ATTEMPTS", 2)
+        patch.setattr(remote_cluster, "ATTEMPTS", 2)
         failed = back_up(store)
     assert (failed.code, "scrub start --wait" in failed.stderr) == (2, True), failed
     store.wait_until(lambda: len(results) >= 3, "the drive monitor has considered the file")

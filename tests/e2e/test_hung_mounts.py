@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
-from objstore.cli.healthcheck import ask_readiness
+from objstore.health.readiness_probe import ask_readiness
 from objstore.storage.posix_drive import is_served
 from tests.kit.machines.fork_server import fork_program
 from tests.kit.machines.layouts import SMALL

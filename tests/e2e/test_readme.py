@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from objstore import __version__
-from objstore.cli.healthcheck import ask_readiness
+from objstore.health.readiness_probe import ask_readiness
 from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.ports import reserved_ports
 from tests.kit.waiting import wait_until

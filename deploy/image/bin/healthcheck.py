@@ -14,7 +14,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from objstore.cli.healthcheck import ask_readiness, own_url
+from objstore.health.readiness_probe import ask_readiness, own_url
 from objstore.model.startup import StartupError
 
 TIMEOUT_S = 4.0

@@ -13,29 +13,27 @@ import os
 import re
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import SplitResult, quote, urlencode, urlsplit
 from xml.etree import ElementTree as ET
 
-from objstore.api.app import NodeApp
 from objstore.cli.admin.credentials import Credentials, aws_credentials, trial_credentials
 from objstore.cli.directories import reach_store
 from objstore.cli.errors import RequestError
-from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.cli.output import suggest
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.root_keys import ROOT_KEYS_FILE, RootKeys, stored_root_keys
-from objstore.config.settings import ClusterSettings, Secret, Settings
+from objstore.config.settings import Secret, Settings
 from objstore.config.sources import load_settings
 from objstore.config.text import printable
 from objstore.config.volumes import has_store, hung_error
 from objstore.drive_management.startup.file_owners import require_readable
 from objstore.drive_management.startup.labels import of_main_store
-from objstore.drive_management.startup.read_only import is_in_use, require_unchanged
+from objstore.drive_management.startup.read_only import is_in_use
+from objstore.health.readiness_probe import own_url, tls_next_step
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
@@ -43,11 +41,9 @@ from objstore.observability.logs import configure_logs
 from objstore.operating_system.clock import SystemClock
 from objstore.operating_system.hung_directories import hangs, reachable, responding
 from objstore.outbound.tls import client_context
-from objstore.runtime.tasks import background
 from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
-from objstore.server.node import open_node
-from objstore.server.request_path import Mode
+from objstore.server.stopped_store import open_stopped_store
 from objstore.storage.layout import read_identity
 
 __all__ = ["AdminClient", "administration", "signed_headers"]
@@ -140,17 +136,15 @@ async def administration(
 
 @asynccontextmanager
 async def _open_stopped(settings: Settings, *, is_reading: bool) -> AsyncIterator[AdminClient]:
-    if is_reading:
-        require_readable(settings.storage.all_dirs)
     configure_logs(replace(settings.log, log_level="error"))
-    alone = replace(settings, workers=1, cluster=ClusterSettings())
-    mode = Mode.OFFLINE_READ if is_reading else Mode.OFFLINE_WRITE
-    async with open_node(alone, clock=SystemClock(), mode=mode) as node, AsyncExitStack() as jobs:
+    async with open_stopped_store(settings, is_reading=is_reading) as store:
 
-        async def start_job(name: str, subject: str) -> None:
-            await jobs.enter_async_context(background(partial(node.run_job, name, subject)))
+        async def send(message: Message) -> tuple[int, bytes]:
+            return await store.request(
+                message.method, message.path, message.query, message.headers, message.body
+            )
 
-        yield AdminClient(node.root_keys, _in_process(node.app), start_job=start_job)
+        yield AdminClient(store.root_keys, send, start_job=store.start_job)
 
 
 async def _sign_in(candidates: Sequence[RootKeys], send: _Send, host: str) -> AdminClient:
@@ -500,29 +494,3 @@ def _connection(
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return http.client.HTTPSConnection(to.netloc, context=context)
-
-
-def _in_process(app: NodeApp) -> _Send:
-    async def send(message: Message) -> tuple[int, bytes]:
-        headers = [(name.encode(), value.encode()) for name, value in message.headers.items()]
-        scope = {
-            "type": "http",
-            "method": message.method,
-            "scheme": "http",
-            "raw_path": message.path.encode(),
-            "query_string": message.query.encode(),
-            "headers": headers,
-        }
-        sent: list[dict[str, Any]] = []
-
-        async def receive() -> dict[str, Any]:
-            return {"type": "http.request", "body": message.body, "more_body": False}
-
-        async def keep(part: Any) -> None:
-            sent.append(part)
-
-        await app(scope, receive, keep)
-        require_unchanged()
-        return sent[0]["status"], b"".join(bytes(part.get("body", b"")) for part in sent[1:])
-
-    return send

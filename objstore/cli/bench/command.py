@@ -210,7 +210,7 @@ def _bench(**options: Any) -> int:
 
 
 def _run(options: dict[str, Any]) -> int:
-    from objstore.cli.bench.local_server import own_server  # noqa: PLC0415
+    from objstore.bench.local_server import own_server  # noqa: PLC0415
 
     if options["endpoint"]:
         return _measure(options, None)

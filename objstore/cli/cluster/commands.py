@@ -385,12 +385,13 @@ def save(target: _Node, *, file: Path, is_json: bool) -> int:
 @yes_option
 def load(*, file: Path, directory: Path, is_json: bool) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
+    from objstore.etcd.recovery.mirror_restore import restore_copy  # noqa: PLC0415
 
     confirm(
         f"This replaces the control store in {directory}. Changes made after {file} was saved are lost."
     )
     try:
-        saved = saving.restore_copy(file, directory)
+        saved = restore_copy(file, directory)
     except StartupError as error:
         return print_startup_error(error, "Nothing was changed:")
     lines = [

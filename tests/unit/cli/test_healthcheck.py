@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from objstore.cli.healthcheck import ask_readiness, own_url, tls_next_step
+from objstore.health.readiness_probe import ask_readiness, own_url, tls_next_step
 from objstore.server.http.rejections import refuse_http
 
 

@@ -10,7 +10,6 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
-from objstore.cli.healthcheck import own_url
 from objstore.cli.main import cli
 from objstore.config.addresses import Address
 from objstore.config.cluster_secret import read_secret_file
@@ -20,6 +19,7 @@ from objstore.config.minio.volumes import VOLUMES_MAX, expand, parse_volumes, pe
 from objstore.config.settings import AccessSettings, Secret, build_settings
 from objstore.config.sources import load_settings
 from objstore.config.validation import check
+from objstore.health.readiness_probe import own_url
 from objstore.minio_takeover.translation import translate
 from objstore.model.startup import StartupError
 

@@ -17,7 +17,13 @@ from objstore.testing import S3Server
 from tests.kit.waiting import wait_until
 
 ROOT = Path(objstore.__file__).parent
-NOT_IN_A_SERVER = {"cli", "importer", "testing"}
+NOT_IN_A_SERVER = (
+    "backup/creating/follow_up.py",
+    "backup/creating/stores.py",
+    "cli/",
+    "importer/",
+    "testing/",
+)
 DURING_THE_START = (
     "cffi",
     "urllib.request",
@@ -69,7 +75,7 @@ def deferred():
         f"objstore.outbound.senders.{path.stem}" for path in ROOT.glob("outbound/senders/[!_]*.py")
     }
     for path in ROOT.rglob("*.py"):
-        if path.relative_to(ROOT).parts[0] not in NOT_IN_A_SERVER:
+        if not path.relative_to(ROOT).as_posix().startswith(NOT_IN_A_SERVER):
             text = path.read_text()
             if INDENTED_IMPORT.search(text):  # Parsing every file is slow.
                 found.update(imports_in_functions(ast.parse(text)))

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from objstore.backup.catalog.chunks import unpack_rows
 from objstore.backup.catalog.merged_copy import CatalogCopy
-from objstore.backup.creating import one_copy
+from objstore.backup.creating import one_copy, remote_cluster
 from objstore.backup.creating.cluster import create_cluster_backup
 from objstore.backup.creating.create import create_backup
 from objstore.backup.creating.folder import Request
@@ -23,8 +23,7 @@ from objstore.backup.manifest import backups_in
 from objstore.backup.restoring.restore import restore_backup
 from objstore.backup.shards import block_layout, blocks
 from objstore.cli.backup import backup
-from objstore.cli.cluster import backup_source
-from objstore.cli.cluster.backup_source import find_cluster
+from objstore.cli.cluster.discovery import find_cluster
 from objstore.cli.restore import restore
 from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout
@@ -79,7 +78,7 @@ class Scene:
 @pytest.fixture
 def scene(request, tmp_path, monkeypatch):
     monkeypatch.setattr(one_copy, "PAUSE_S", 0)
-    monkeypatch.setattr(backup_source, "RETRY_S", 0.01)
+    monkeypatch.setattr(remote_cluster, "RETRY_S", 0.01)
     with ExitStack() as stack:
         scene = Scene(stack, tmp_path, getattr(request, "param", 2))
         # Reading the empty partitions would take most of the time.
@@ -179,14 +178,14 @@ def test_buckets_that_come_and_go_during_the_backup_are_whole_or_absent(scene, m
         scene.client.delete_bucket(Bucket="deleted")
         scene.client.create_bucket(Bucket="created")
 
-    read_catalog = backup_source.RemoteCluster.read_catalog
+    read_catalog = remote_cluster.RemoteCluster.read_catalog
 
     async def change_after_the_cut(*arguments):
         reading = await read_catalog(*arguments)
         await asyncio.to_thread(change)
         return reading
 
-    monkeypatch.setattr(backup_source.RemoteCluster, "read_catalog", change_after_the_cut)
+    monkeypatch.setattr(remote_cluster.RemoteCluster, "read_catalog", change_after_the_cut)
     assert contents_of(scene.serve(scene.back_up())) == {BUCKET: contents_of(scene.client)[BUCKET]}
 
 
@@ -212,7 +211,7 @@ def test_a_partition_without_a_leader_is_awaited_and_then_named(scene, monkeypat
     scene.front.before_export = once(no_leader)
     first = scene.back_up()
     assert first.manifest.is_complete
-    monkeypatch.setattr(backup_source, "ATTEMPTS", 2)
+    monkeypatch.setattr(remote_cluster, "ATTEMPTS", 2)
     scene.front.before_export = no_leader
     with pytest.raises(StartupError, match=r"(?s)partition \d+ .*too few replicas"):
         scene.back_up(keep=1)
@@ -232,7 +231,7 @@ def test_nodes_of_an_older_release_are_read_one_partition_at_a_time(scene, tmp_p
 
 def test_a_backup_whose_cuts_all_expire_is_made_and_says_so(scene, monkeypatch):
     monkeypatch.setattr(write_hold, "HOLD_S", 0)
-    monkeypatch.setattr(backup_source, "CUTS_MAX", 2)
+    monkeypatch.setattr(remote_cluster, "CUTS_MAX", 2)
     scene.put("key")
     made = scene.back_up()
     assert (made.manifest.is_one_moment, made.manifest.shards) == (False, 1)
@@ -290,7 +289,7 @@ def test_saved_data_is_kept_if_the_cluster_fails_later(scene, monkeypatch):
 
     def fail():
         scene.front.before_export = no_leader
-        monkeypatch.setattr(backup_source, "ATTEMPTS", 2)
+        monkeypatch.setattr(remote_cluster, "ATTEMPTS", 2)
 
     scene.put("lost")
     for path in scene.shard_files():

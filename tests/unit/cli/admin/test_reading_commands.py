@@ -25,9 +25,9 @@ from click.testing import CliRunner
 
 from objstore.cli.admin import client as admin_client
 from objstore.cli.admin.client import administration
-from objstore.cli.healthcheck import ask_readiness
 from objstore.cli.main import cli
 from objstore.drive_management.startup.read_only import read_files, require_unchanged
+from objstore.health.readiness_probe import ask_readiness
 from objstore.model.startup import StartupError
 from objstore.sqlite.file import open_reader
 from objstore.storage.layout import IDENTITY_NAME, LAST_BACKUP_NAME

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.cli.cluster.backup import restore_copy
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.lineage import SESSIONS
 from objstore.cluster.control.reader import ControlReader
@@ -17,6 +16,7 @@ from objstore.etcd.recovery.backup import (
     recovered_content,
     restored_content,
 )
+from objstore.etcd.recovery.mirror_restore import restore_copy
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError

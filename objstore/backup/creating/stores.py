@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,41 +12,34 @@ from msgspec.structs import replace
 
 from objstore.backup.creating.create import create_backup
 from objstore.backup.creating.folder import Backup, Request
-from objstore.cli.backup_output import filesystem_of
-from objstore.cli.directories import reach_store
-from objstore.config.settings import LogSettings
+from objstore.backup.filesystems import filesystem_of
 from objstore.drive_management.last_backup import write_last_backup
 from objstore.model.reports.backup_result import BackupResult
-from objstore.observability.logs import configure_logs
 from objstore.operating_system.clock import SystemClock
 from objstore.operating_system.hung_directories import responding
-from objstore.server.process.allocator import share_one_heap
 
 if TYPE_CHECKING:
-    from objstore.cli.cluster.backup_source import RemoteCluster
+    from objstore.backup.creating.remote_cluster import RemoteCluster
 
-__all__ = ["ClusterStore", "StandaloneStore", "prepare_process"]
+__all__ = ["ClusterStore", "StandaloneStore"]
 
-
-def prepare_process() -> None:
-    share_one_heap()
-    # Peers log their connections, and a trial restore its rings.
-    configure_logs(LogSettings(log_level="error"))
+ReachStore = Callable[[], AbstractContextManager[tuple[tuple[Path, ...], tuple[Path, ...]]]]
+"""Provides the data directories and the catalog directories of a store for the length of a block."""
 
 
 class StandaloneStore:
     """A store that is read through its directories."""
 
-    def __init__(self, volumes: Sequence[Path], *, is_one_copy: bool, is_salvage: bool) -> None:
+    def __init__(self, reach_store: ReachStore, *, is_one_copy: bool, is_salvage: bool) -> None:
         self.filesystems: set[int | str | None] = set()
-        self._volumes = volumes
+        self._reach_store = reach_store
         self._is_one_copy = is_one_copy
         self._is_salvage = is_salvage
         self._directories: Sequence[Path] = ()
 
     def save(self, request: Request) -> Backup:
         """Raises `StartupError`."""
-        with reach_store(self._volumes) as (data, catalog):
+        with self._reach_store() as (data, catalog):
             # A write to a hung drive could keep the process from ending.
             self._directories = responding((*data, *catalog))
             # Now, because a drive may hang after the copy.
@@ -67,18 +60,16 @@ class StandaloneStore:
 class ClusterStore:
     """A store that is read through its nodes."""
 
-    def __init__(self, given: Mapping[str, str | None], config: Path | None) -> None:
+    def __init__(self, find_cluster: Callable[[], RemoteCluster]) -> None:
         self.filesystems: set[int | str | None] = set()
-        self._given = given
-        self._config = config
+        self._find_cluster = find_cluster
         self._nodes: RemoteCluster | None = None
 
     def save(self, request: Request) -> Backup:
         """Raises `StartupError`."""
-        from objstore.backup.creating.cluster import create_cluster_backup  # noqa: PLC0415 - likewise
-        from objstore.cli.cluster.backup_source import find_cluster  # noqa: PLC0415 - 12 MB that a standalone store does not need
+        from objstore.backup.creating.cluster import create_cluster_backup  # noqa: PLC0415 - a standalone store does not need it
 
-        self._nodes = find_cluster(self._given, os.environ, self._config)
+        self._nodes = self._find_cluster()
         return create_cluster_backup(self._nodes, request)
 
     def record(self, result: BackupResult) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from objstore.cli.healthcheck import ask_readiness
+from objstore.health.readiness_probe import ask_readiness
 from objstore.model.startup import StartupError
 from objstore.operating_system import machine
 

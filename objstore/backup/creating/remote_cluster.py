@@ -7,7 +7,6 @@ import os
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import chain
-from pathlib import Path
 from typing import Final
 
 from objstore import __version__
@@ -15,7 +14,6 @@ from objstore.backup.catalog.cluster_spool import Spool
 from objstore.backup.catalog.control_export import ControlExport
 from objstore.backup.creating.cluster import Reading
 from objstore.backup.creating.one_copy import ALL_PARTITIONS
-from objstore.cli.cluster.connection import Given, call_node, node_settings
 from objstore.cluster.control.store import Item
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.peers.credentials import credentials_of
@@ -24,8 +22,6 @@ from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.peer import Peer
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.cluster.peers.secret import ClusterSecret
-from objstore.config.cluster_secret import read_secret_file
-from objstore.config.nodes import own_node
 from objstore.config.root_keys import root_key_files
 from objstore.drive_management.cluster_drives import ClusterDrives
 from objstore.drive_management.last_backup import bounded
@@ -42,7 +38,7 @@ from objstore.operating_system.clock import SystemClock
 from objstore.rpc.router import is_unknown_method
 from objstore.runtime.tasks import background, gather
 
-__all__ = ["RemoteCluster", "find_cluster"]
+__all__ = ["RemoteCluster"]
 
 ATTEMPTS: Final = 120
 CUTS_MAX: Final = 20
@@ -55,21 +51,6 @@ The retries give etcd time to elect a leader. After them, the backup uses a node
 """
 _FIRST_CONTACT_S: Final = 3.0
 _UNAVAILABLE_STEP: Final = "run `objstore-node cluster status`, start or upgrade the nodes that it lists, and back up again"
-
-
-def find_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> RemoteCluster:
-    """Ask the configured node for the addresses of all nodes, and return a client for them. Raises `StartupError`."""
-    settings = node_settings(given, environ, config)
-    if not settings.peer_address or settings.cluster_secret_file is None:
-        raise StartupError(
-            "no data directories and no cluster node were specified",
-            next_step="list all directories of a standalone store; for a cluster, pass --peer-address and "
-            "--cluster-secret-file, or a node's --config",
-        )
-    views = call_node(given, environ, config, VIEWS, None)
-    others = [view.address for view in views if view.state != "self"]
-    secrets = read_secret_file(settings.cluster_secret_file)
-    return RemoteCluster([own_node(settings), *others], secrets)
 
 
 class RemoteCluster:
