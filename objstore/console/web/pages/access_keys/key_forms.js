@@ -8,7 +8,7 @@ import { Choice, Field } from "../../parts/field.js";
 import { say } from "../../parts/toast.js";
 import { h, useState } from "../../preact.js";
 import { t } from "../../texts.js";
-import { BucketField, permissionsOn } from "../shared/bucket_field.js";
+import { BucketField, permissionsOn } from "../common/bucket_field.js";
 import { NewKey } from "./new_key.js";
 
 /** @typedef {"inherited" | "read-bucket" | "write-bucket" | "policy"} Scope */

@@ -13,7 +13,7 @@ import { useLoaded } from "../../state/loading.js";
 import { usePolling } from "../../state/polling.js";
 import { t, textOr, timeFormat } from "../../texts.js";
 import { showSetting, showStatus } from "./missing_permissions.js";
-import { Period } from "../shared/period_setting.js";
+import { Period } from "../common/period_setting.js";
 
 const ROWS_MAX = 200;
 const WAIT_S = 20;

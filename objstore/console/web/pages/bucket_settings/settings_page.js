@@ -34,7 +34,7 @@ import { Lifecycle } from "./lifecycle.js";
 import { Notifications } from "./notifications.js";
 import { removeObjects } from "../objects/object_deletion.js";
 import { OpenUploads } from "./incomplete_uploads.js";
-import { Path } from "../shared/breadcrumbs.js";
+import { Path } from "../common/breadcrumbs.js";
 import { isFinal, Kept, useRecovery } from "../recovery/recoverability.js";
 import { Replication, ReplicationStatus } from "../replication/replication_rules.js";
 import { Inventory, Logging } from "./logging_and_inventory.js";

@@ -12,7 +12,7 @@ import { go, href } from "../../router.js";
 import { useLoaded } from "../../state/loading.js";
 import { useSession } from "../../state/session.js";
 import { t } from "../../texts.js";
-import { useMay } from "../shared/iam_permission_checks.js";
+import { useMay } from "../common/iam_permission_checks.js";
 
 const KINDS = /** @type {const} */ ({
   User: { text: "user.delete", about: "user.delete.about" },

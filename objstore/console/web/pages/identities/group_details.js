@@ -12,7 +12,7 @@ import { may } from "../../state/session.js";
 import { t } from "../../texts.js";
 import { DisabledNote } from "./group_list.js";
 import { holderPage } from "./details_layout.js";
-import { useMay } from "../shared/iam_permission_checks.js";
+import { useMay } from "../common/iam_permission_checks.js";
 import { actor, ChooseName } from "./group_membership.js";
 import { RightsSection } from "../policies/attached_policies.js";
 

@@ -15,7 +15,7 @@ import { useLoaded } from "../../state/loading.js";
 import { may } from "../../state/session.js";
 import { t } from "../../texts.js";
 import { Disabled, DisabledNote, listGroups } from "./group_list.js";
-import { useMay } from "../shared/iam_permission_checks.js";
+import { useMay } from "../common/iam_permission_checks.js";
 
 /** @typedef {import("../policies/attached_policies.js").Act} Act */
 

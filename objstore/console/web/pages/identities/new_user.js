@@ -11,8 +11,8 @@ import { RequestError } from "../../request.js";
 import { useLoaded } from "../../state/loading.js";
 import { may } from "../../state/session.js";
 import { t } from "../../texts.js";
-import { BucketField, permissionsOn } from "../shared/bucket_field.js";
-import { useMay } from "../shared/iam_permission_checks.js";
+import { BucketField, permissionsOn } from "../common/bucket_field.js";
+import { useMay } from "../common/iam_permission_checks.js";
 import { NewKey } from "../access_keys/new_key.js";
 
 /** @typedef {"read" | "write" | "read-bucket" | "write-bucket" | "own-keys" | "admin" | "none"} Preset */

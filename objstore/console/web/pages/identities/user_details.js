@@ -8,7 +8,7 @@ import { t } from "../../texts.js";
 import { AccessKeys } from "../access_keys/key_table.js";
 import { AccessTest } from "../policies/policy_simulator.js";
 import { holderPage } from "./details_layout.js";
-import { useMay } from "../shared/iam_permission_checks.js";
+import { useMay } from "../common/iam_permission_checks.js";
 import { GroupsOf } from "./group_membership.js";
 import { RightsSection } from "../policies/attached_policies.js";
 

@@ -17,7 +17,7 @@ import { may, session } from "../../state/session.js";
 import { t, textOr } from "../../texts.js";
 import { openRename } from "./move_and_copy.js";
 import { removeObjects } from "./object_deletion.js";
-import { Path } from "../shared/breadcrumbs.js";
+import { Path } from "../common/breadcrumbs.js";
 import { Preview } from "./preview.js";
 import { Protection } from "./retention.js";
 import { share } from "./share_dialog.js";

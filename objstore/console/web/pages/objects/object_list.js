@@ -23,7 +23,7 @@ import { t } from "../../texts.js";
 import { Contents } from "../buckets/growth.js";
 import { OBJECT_ACTIONS, ObjectTable } from "./object_table.js";
 import { openMoment, Past } from "../recovery/folder_at_time.js";
-import { Path } from "../shared/breadcrumbs.js";
+import { Path } from "../common/breadcrumbs.js";
 import { restoreTab, useRecovery } from "../recovery/recoverability.js";
 import { Unlisted } from "./listing_denied.js";
 import { DropZone, UploadMenu } from "../uploads/file_selection.js";

@@ -10,7 +10,7 @@ import { h, useState } from "../../preact.js";
 import { useLoaded } from "../../state/loading.js";
 import { useSession } from "../../state/session.js";
 import { language, t } from "../../texts.js";
-import { useMay } from "../shared/iam_permission_checks.js";
+import { useMay } from "../common/iam_permission_checks.js";
 import { actor } from "../identities/group_membership.js";
 import { allow, needsBucket, readGrantable, RightsFields } from "../identities/new_user.js";
 import { Sentences } from "./policy_text.js";

@@ -12,7 +12,7 @@ import { href } from "../../router.js";
 import { useLoaded } from "../../state/loading.js";
 import { session } from "../../state/session.js";
 import { t } from "../../texts.js";
-import { useMay } from "../shared/iam_permission_checks.js";
+import { useMay } from "../common/iam_permission_checks.js";
 
 /** @typedef {import("../../iam.js").RefusedRequest} RefusedRequest */
 

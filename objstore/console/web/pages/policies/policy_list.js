@@ -15,7 +15,7 @@ import { href } from "../../router.js";
 import { useLoaded } from "../../state/loading.js";
 import { may } from "../../state/session.js";
 import { t } from "../../texts.js";
-import { useMay } from "../shared/iam_permission_checks.js";
+import { useMay } from "../common/iam_permission_checks.js";
 import { PolicyEditor, Sentences } from "./policy_text.js";
 import { PolicyWarnings, Unsupported, usePolicyWarnings } from "./policy_warnings.js";
 

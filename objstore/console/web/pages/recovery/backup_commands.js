@@ -7,7 +7,7 @@ import { Field, Switch } from "../../parts/field.js";
 import { h, useState } from "../../preact.js";
 import { useSession } from "../../state/session.js";
 import { t } from "../../texts.js";
-import { BucketField } from "../shared/bucket_field.js";
+import { BucketField } from "../common/bucket_field.js";
 
 const EXAMPLE_DESTINATION = "/mnt/backup/objstore";
 const EXAMPLE_SCRATCH = "/var/tmp/objstore-restored";

@@ -16,7 +16,7 @@ import { session } from "../../state/session.js";
 import { createStore } from "../../state/store.js";
 import { t } from "../../texts.js";
 import { ifAllowed, showSetting, showStatus } from "../bucket_settings/missing_permissions.js";
-import { Period } from "../shared/period_setting.js";
+import { Period } from "../common/period_setting.js";
 import { readRecovery } from "./recoverability.js";
 import { restoreRows, restoreState, reviewRestore, showRestore } from "./restore_job.js";
 
