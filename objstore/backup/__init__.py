@@ -1,1 +1,1 @@
-"""Backup and restore of a store."""
+"""Backup and restore of a whole store. See DESIGN.md. Point-in-time restore of a bucket is in `objstore.service.pitr`."""

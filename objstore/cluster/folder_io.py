@@ -1,7 +1,7 @@
 """Blocking work in the folders of the etcd mirror and the etcd member: off the event loop, and with a deadline.
 
-`survey.attempt` waits while a drive responds at all, which suits a step that the start needs. A running node can do without
-any of these folders, and leaves the verdict on the drive to the drive judge.
+`hung_directories.attempt` waits while a drive responds at all, which suits a step that the start needs. A running node can do
+without any of these folders, and leaves the verdict on the drive to the drive judge.
 """
 
 from __future__ import annotations

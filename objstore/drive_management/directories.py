@@ -1,4 +1,4 @@
-"""The data directories of a node, opened according to the `startup_plan`.
+"""The data directories of a node, opened according to the startup plan (`startup.plan`).
 
 With a replicated catalog, no position in the list is special. A catalog directory is opened like a data directory, but its drive
 never enters the data ring (`objstore.model.drive_roles`).

@@ -1,1 +1,1 @@
-"""Consistency checks, backup and restore."""
+"""Consistency checks and the background scrub, which find damage and repair it where there is redundancy."""

@@ -1,4 +1,8 @@
-"""Local drive storage: the shard file format, the drive interface, and durable publication of files."""
+"""The files on one local drive: the shard file format, the drive interface, and durable publication of files.
+
+This package reads and writes one drive at a time. `objstore.drive_management` sees all directories of a node, and decides
+which of them are in service.
+"""
 
 from objstore.storage.aligned import BUFFERS, AlignedBuffers
 from objstore.storage.drive import Drive, DriveIdentity, DriveUsage, TrashReport

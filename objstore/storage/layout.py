@@ -3,7 +3,7 @@
     objstore-drive.json    identity; written last, so its presence implies that the rest exists
     objstore-store.json    the last server start that used this drive, and the node's directories at that time (`store_mark`)
     objstore-node.json     the node that serves it (`node_mark`)
-    objstore-last-backup.json    a standalone store's last complete backup (`drives.last_backup`)
+    objstore-last-backup.json    a standalone store's last complete backup (`drive_management.last_backup`)
     objstore-failed-backup.json  a later backup that failed or is incomplete
     objstore-founding      exists only from the creation of a store until its first startup completes
     cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys

@@ -45,7 +45,7 @@ class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
 
     clock: Instant
     control_position: tuple[int, ...] = ()
-    """How up to date the responding node's local copy of etcd is, as a `mirror_messages.Position`. Older releases omit it."""
+    """How up to date the responding node's etcd mirror is, as an `etcd.mirror.messages.Position`. Older releases omit it."""
     drives_digest: int = 0
     """Changes with the node's list of drives, so that peers need not poll that list. Older releases omit it."""
 

@@ -1,4 +1,4 @@
-"""Collects the input for `startup_plan` by inspecting the data directories, their siblings and their mounts. Changes nothing."""
+"""Collects the input for `plan` by inspecting the data directories, their siblings and their mounts. Changes nothing."""
 
 from __future__ import annotations
 

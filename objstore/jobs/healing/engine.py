@@ -1,12 +1,12 @@
 """The engine of rebuild and rebalance: the coordinator reads the catalog, and all nodes heal the extents that it finds.
 
     plan      the extents that need work, by urgency and then in the order of the disks (`sorted_extents`)
-    round     the next part of the plan, which the nodes heal at once (`heal_batch`), followed by a pause (`heal_throttle`)
+    round     the next part of the plan, which the nodes heal at once (`batch`), followed by a pause (`throttle`)
 
 Usually, the walk that counts the work also makes the only plan. The checkpoint holds the position in the plan, and is saved every
 2 seconds. After a restart or an election, the plan is made again and continues from there.
 
-If a plan cannot hold all extents, each urgency gets a pass over the catalog (`heal_checkpoint`), with a plan for each part of it.
+If a plan cannot hold all extents, each urgency gets a pass over the catalog (`checkpoint`), with a plan for each part of it.
 """
 
 from __future__ import annotations

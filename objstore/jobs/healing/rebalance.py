@@ -9,7 +9,7 @@ Moves leave a margin for uploads on each drive (`replication.upload_margin`). Wh
 the round itself, so that one process admits all steps. A drive that is down to its margin gives up its trash, which holds the
 old copies of moved data.
 
-Extents that one more loss would destroy go first, then extents with reduced redundancy, then the rest (`healing`). The control
+Extents that one more loss would destroy go first, then extents with reduced redundancy, then the rest (`engine`). The control
 store records the last balanced ring, so a start skips the walk. An unrecoverable extent is reported, and blocks the rebalance
 until it is deleted.
 

@@ -139,7 +139,7 @@ async def read_progress(control: ControlStore) -> MoveProgress | None:
 
 
 async def read_throttle(control: ControlStore) -> int:
-    """Return the throttle of repair, rebuild and rebalance in percent. `heal_throttle.duty_percent` applies it."""
+    """Return the throttle of repair, rebuild and rebalance in percent. `throttle.duty_percent` applies it."""
     items = await control.list(THROTTLE_KEY, limit=1)  # `get` would need etcd for a missing item.
     return int(items[0].value) if items else THROTTLE_DEFAULT
 

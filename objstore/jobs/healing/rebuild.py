@@ -1,6 +1,6 @@
 """Drive rebuild: restores every shard that belongs on a replaced or emptied drive.
 
-The request is a *mark* in the control store. One run of the `healing` engine fills all marked drives that are online, starting
+The request is a *mark* in the control store. One run of the healing `engine` fills all marked drives that are online, starting
 with the extents that have lost the most shards. A missed extent is retried with backoff. An extent with too few
 shards left is added to the list of unrecoverable objects and not retried.
 """

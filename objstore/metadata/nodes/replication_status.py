@@ -1,7 +1,7 @@
 """Replication status of the catalog: each leader reports which replicas have all committed entries.
 
 A cluster node checks the status before it discards a catalog file, and operators check it before they shut a node down. A
-node that shuts down uses it to let the followers catch up. A standalone node uses `replicas.discard_check` instead.
+node that shuts down uses it to let the followers catch up. A standalone node uses `replicas.hosting.discard_check` instead.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """One partition's replica in a catalog file: its log, its pending commands, and its committed but unapplied entries.
 
-Applying committed entries may be deferred: see `metadata.replicas.machine`. Log compaction is deferred too, so that it happens in
+Applying committed entries may be deferred: see `writer.machine`. Log compaction is deferred too, so that it happens in
 larger steps.
 """
 

@@ -2,7 +2,7 @@
 
     1. survey the catalog files of all nodes, and plan         nodes that wait in startup take part
     2. refuse if a drained node still has data                 `drained`; a dry run ends here
-    3. rebuild etcd if it has no majority                      `control.rebuild`; with the pending record and the expulsions
+    3. rebuild etcd if it has no majority                      `etcd.recovery.rebuild`; with the pending record and the expulsions
     4. plan again, once new drives have registered             they could not while etcd was down
     5. store the plan in the pending record                    `report`
     6. expel the lost nodes and mark them removed              `expulsion`; before any history diverges from theirs

@@ -157,7 +157,7 @@ IN_REQUESTS: Final = (
         "An empty session token is ignored, and so is an `Authorization` header for another service",
         "curl 7 sends no hash, and proxies add headers",
     ),
-    Difference(  # `iam.tokens.StsOptions`
+    Difference(  # `iam.sts.actions.StsOptions`
         ("AssumeRole",),
         "a session lasts up to 12 hours, and its name and policy must follow AWS's syntax",
         "without an IAM role, it lasts up to 365 days, can have any name, and its policy can be as loose as a bucket policy",

@@ -125,7 +125,7 @@ IN_UPLOADS: Final = (
         "the default content type is `binary/octet-stream`, and the policy needs UTC and integers",
         "media, PDF and plain text files get the type of their extension. The policy can have a time zone and fractions",
         "browsers should display the file",
-        decode=_type_from_extension,  # and `form_policy.parse_policy`
+        decode=_type_from_extension,  # and `forms.policy.parse_policy`
     ),
     Difference(
         ("CreateMultipartUpload",),
