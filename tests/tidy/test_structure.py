@@ -5,6 +5,8 @@ from __future__ import annotations
 import ast
 import importlib
 import re
+import tomllib
+from collections import Counter
 
 
 def module_name(path: str) -> str:
@@ -59,3 +61,32 @@ def test_what_a_module_offers_exists_once(sources) -> None:
         assert len(offered) == len(set(offered)), f"{source.path}: a name stands twice in __all__"
         missing = [name for name in offered if not hasattr(module, name)]
         assert not missing, f"{source.path}: __all__ names what is not there: {missing}"
+
+
+def test_the_map_lists_every_package_in_the_order_of_the_layers(root) -> None:
+    """The import contract must name every package, so the map cannot miss one either."""
+    project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
+    (contract,) = (
+        contract
+        for contract in project["tool"]["importlinter"]["contracts"]
+        if contract["type"] == "layers"
+    )
+    layered = [package for layer in contract["layers"] for package in layer.split(" | ")]
+    page = (root / "ARCHITECTURE.md").read_text(encoding="utf-8")
+    listing = page.partition("## Map of the packages")[2].split("```")[1]
+    assert re.findall(r"^.{13}(\w+)", listing, re.MULTILINE) == [*layered, "testing"]
+
+
+def test_the_top_of_the_package_has_only_packages(files) -> None:
+    loose = [file for file in files if re.fullmatch(r"objstore/\w+\.py", file)]
+    assert loose == ["objstore/__init__.py"]
+
+
+def test_no_folder_has_more_than_40_modules(files) -> None:
+    """A larger folder needs folders by subject."""
+    modules = Counter(
+        file.rpartition("/")[0]
+        for file in files
+        if file.startswith("objstore/") and file.endswith((".py", ".js"))
+    )
+    assert {folder: count for folder, count in modules.items() if count > 40} == {}
