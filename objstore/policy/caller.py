@@ -64,7 +64,7 @@ class Caller:
     pin: Pin | None = None
     """The only bucket that the caller can access, and the snapshot of it that the caller reads; None without such a limit."""
     tenant: str = ""
-    """The user, role or account behind the credentials (`objstore.policy.tenants`); empty for an anonymous caller."""
+    """The party whose fair share the caller's requests use (`objstore.policy.tenants`). It is empty for an anonymous caller."""
     has_minio_denies: bool = False
     """Whether a Deny in a bucket policy also covers what it would on MinIO."""
     has_limits: bool = field(init=False, repr=False, compare=False)

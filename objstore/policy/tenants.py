@@ -1,6 +1,6 @@
-"""Tenants: the parties among which the server is shared.
+"""Tenants: the parties that each get a fair share of the server. A tenant is usually a user, so one account can have many.
 
-A tenant is the text of a `Subject`. For a role that a user has assumed, it has two lines: the user, and the role.
+A tenant is named by the text of a `Subject`. For a role that a user has assumed, the name has two lines: the user, and the role.
 """
 
 from __future__ import annotations

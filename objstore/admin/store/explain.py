@@ -95,7 +95,7 @@ class Explainer:
         """Look up an object and query its drives. Raises `ConsoleError` if it does not exist."""
         bucket = await find_bucket(self._registry, asked.bucket)
         if bucket.owner != principal.caller.identity.canonical_id:
-            # The answer shows existence and size, which another tenant has to permit.
+            # The answer shows existence and size, which another account has to permit.
             principal.require("ListObjectsV2", bucket, query={"prefix": asked.key})
         key = ObjectKey(asked.key.encode())
         version_id = None if asked.version_id is None else VersionId(asked.version_id)

@@ -124,7 +124,9 @@ class DenialLog:
         silent = [one.silent_node if is_root else "" for one in found if one.silent_node]
         shown = _merged(one for one in found if not one.silent_node)
         if not is_root:
-            shown = [_for_tenant(call, one) for one in shown if one.owner == call.account]
+            shown = [
+                _without_foreign_names(call, one) for one in shown if one.owner == call.account
+            ]
         elements = [(f"{number:06}", _element(one)) for number, one in enumerate(shown)]
         return page_of(call, "RefusedRequests", elements, SilentNodes=silent)
 
@@ -174,7 +176,7 @@ def _proxy_note(cause: object) -> str:
     return ""
 
 
-def _for_tenant(call: IamCall, refused: Refused) -> Refused:
+def _without_foreign_names(call: IamCall, refused: Refused) -> Refused:
     """Leave out the names of policies and statements that belong to another account."""
     kind = refused.reason.partition(", ")[0]
     is_own = f"::{call.account_id}:" in refused.user or kind == POLICY_TYPES[Source.RESOURCE]

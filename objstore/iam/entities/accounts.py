@@ -1,4 +1,4 @@
-"""Account (tenant) management. Root creates accounts, each with its own isolated keys, buckets, users and policies.
+"""Account management. Root creates accounts, each with its own isolated keys, buckets, users and policies.
 
 AWS has a separate service for this. Here the actions are sent like IAM actions.
 """

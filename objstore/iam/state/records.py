@@ -138,7 +138,7 @@ class ManagedPolicy(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Account(msgspec.Struct, frozen=True, array_like=True):
-    """A tenant, with its own buckets, users and policies."""
+    """An account, which has its own buckets, users and policies."""
 
     name: str
     created: Instant
@@ -192,7 +192,7 @@ class Share(msgspec.Struct, frozen=True, array_like=True):
     parent_fingerprint: str = ""
     """`Directory.fingerprint` of that key when the link was created."""
     bucket_account: str = ""
-    """The account that owned the bucket. Another tenant may get its name later."""
+    """The account that owned the bucket. Another account may get its name later."""
 
 
 class OidcSignIn(msgspec.Struct, frozen=True, array_like=True):

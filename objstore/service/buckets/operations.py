@@ -96,7 +96,7 @@ class BucketService:
         limit = request.max_buckets or BUCKETS_PER_PAGE_MAX
         if call.identity.is_root or request.of_all_accounts:
             found = await self._find_any(request, limit + 1)
-        else:  # read only the caller's buckets, so that the cost does not grow with the number of tenants
+        else:  # read only the caller's buckets, so that the cost does not grow with the number of accounts
             region = self._region_asked(request.bucket_region)
             found = [
                 record
