@@ -45,13 +45,13 @@ def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) ->
             cleanup = Cleanup(directories, locks)
             files, size = cleanup.count()
             notes = [f"Not acknowledged: {text}." for text in cleanup.findings]
-            if cleanup.is_due and not dry_run:
+            if cleanup.has_files_to_remove and not dry_run:
                 question = (
                     f"This removes {_amount(files, size)}. You cannot go back to MinIO afterwards."
                 )
                 confirm(" ".join([*notes, question]))
                 cleanup.run()
-            kept = [] if dry_run else cleanup.kept()
+            kept = [] if dry_run else cleanup.kept_folders()
     except StartupError as error:
         return print_startup_error(error, "Nothing was removed:")
     except OSError as error:

@@ -12,19 +12,33 @@ __all__ = ["leading_options"]
 def leading_options(
     command: click.Command, arguments: Sequence[str]
 ) -> tuple[list[str], list[str]]:
-    """Split off a command's options at the front. Go's forms `-address` and `--quiet=true` become the usual ones."""
-    known = (one for one in command.params if isinstance(one, click.Option))
-    is_flag = {name: one.is_flag for one in known for name in one.opts}
-    options, rest = list[str](), list(arguments)
-    while rest:
-        name, has_value, value = rest[0].partition("=")
-        name = f"-{name}" if name.startswith("-") and name not in is_flag else name
-        if name not in is_flag or (is_flag[name] and has_value and value not in {"true", "false"}):
+    """Split the arguments into the command's options at their front, rewritten for click, and everything after those.
+
+    Go's form `-address` becomes `--address`. `--quiet=true` becomes `--quiet`, and `--quiet=false` is dropped.
+    """
+    is_flag_by_name = {}
+    for parameter in command.params:
+        if isinstance(parameter, click.Option):
+            is_flag_by_name.update(dict.fromkeys(parameter.opts, parameter.is_flag))
+
+    options = []
+    remaining = list(arguments)
+    while remaining:
+        name, equals_sign, value = remaining[0].partition("=")
+        if name.startswith("-") and name not in is_flag_by_name:
+            name = f"-{name}"
+        if name not in is_flag_by_name:
             break
-        del rest[0]
-        if not is_flag[name]:
-            options += [name, value] if has_value else [name, *rest[:1]]
-            rest = rest if has_value else rest[1:]
-        elif value != "false":
-            options.append(name)
-    return options, rest
+        if is_flag_by_name[name]:
+            if equals_sign and value not in {"true", "false"}:
+                break  # click reports the invalid value.
+            if value != "false":
+                options.append(name)
+            remaining = remaining[1:]
+        elif equals_sign:
+            options += [name, value]
+            remaining = remaining[1:]
+        else:  # The value is the next argument.
+            options += [name, *remaining[1:2]]
+            remaining = remaining[2:]
+    return options, remaining

@@ -88,33 +88,54 @@ SECTIONS: Final = {
 }
 """The commands in each section of the help."""
 _LAZY_COMMANDS: Final = {
-    **{name: name for name in ("backup", "capacity", "clock", "minio", "scrub", "server", "watch")},
-    **{name: f"admin.{name}" for name in ("ldap", "lifecycle", "pitr", "replication", "tolerance")},
-    **{
-        name: f"admin.{name}s"
-        for name in ("bucket", "drive", "job", "report", "snapshot", "target")
-    },
-    **dict.fromkeys(("access", "key", "policy", "user"), "admin.iam"),
-    **dict.fromkeys(("explain", "locate", "search", "share"), "admin.api_commands"),
-    "status": "admin.status",
-    "root-key": "admin.root_keys",
-    **dict.fromkeys(("master-key", "master-keys"), "master_keys"),
-    **dict.fromkeys(("limit", "top"), "admin.limits"),
-    **dict.fromkeys(("apply", "setup"), "admin.setup"),
+    "access": "admin.iam",
     "account": "admin.buckets",
+    "apply": "admin.setup",
+    "backup": "backup",
     "bench": "bench.command",
+    "bucket": "admin.buckets",
+    "capacity": "capacity",
     "cleanup-minio": "cleanup_minio",
+    "clock": "clock",
     "cluster": "cluster.commands",
     "compression": "admin.compression",
+    "drive": "admin.drives",
+    "explain": "admin.api_commands",
     "import": "importing",
-    "review-minio": "review_minio",
     "install-minio": "minio",
+    "job": "admin.jobs",
+    "key": "admin.iam",
+    "ldap": "admin.ldap",
+    "lifecycle": "admin.lifecycle",
+    "limit": "admin.limits",
+    "locate": "admin.api_commands",
+    "master-key": "master_keys",
+    "master-keys": "master_keys",
+    "minio": "minio",
+    "pitr": "admin.pitr",
+    "policy": "admin.iam",
+    "replication": "admin.replication",
+    "report": "admin.reports",
     "reports": "admin.reports",
     "restore": "restore",
     "resume": "admin.jobs",
+    "review-minio": "review_minio",
+    "root-key": "admin.root_keys",
+    "scrub": "scrub",
+    "search": "admin.api_commands",
+    "server": "server",
+    "setup": "admin.setup",
+    "share": "admin.api_commands",
+    "snapshot": "admin.snapshots",
+    "status": "admin.status",
+    "target": "admin.targets",
+    "tolerance": "admin.tolerance",
+    "top": "admin.limits",
+    "user": "admin.iam",
     "warehouse": "admin.warehouse",
+    "watch": "watch",
 }
-"""The module of each lazily imported command or alias. `serve` starts without loading them."""
+"""The module in this package of each lazily imported command or alias. `serve` starts without loading them."""
 _NOT_ON_WINDOWS: Final = frozenset(
     {
         "backup",
@@ -126,22 +147,27 @@ _NOT_ON_WINDOWS: Final = frozenset(
         *SECTIONS["Migrate from MinIO"].split(),
     }
 )
+_EXIT_INTERRUPTED: Final = 130
+"""The exit code with which shells report Ctrl-C."""
 
 
 class Commands(click.Group):
     """A command group that imports each command on first use, and accepts the options of `server` before that word."""
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
-        may_be_server = "server" in arguments and arguments[0].startswith("-")
-        if may_be_server and (server := self.get_command(context, "server")):
-            options, rest = leading_options(server, arguments)
-            if rest[:1] == ["server"]:
-                arguments = ["server", *options, *rest[1:]]
+        """Move options of `server` that precede that word behind it, because MinIO accepts them on either side."""
+        if "server" in arguments and arguments[0].startswith("-"):
+            server = self.get_command(context, "server")
+            if server is not None:
+                options, remaining = leading_options(server, arguments)
+                if remaining[:1] == ["server"]:
+                    arguments = ["server", *options, *remaining[1:]]
         return super().parse_args(context, arguments)
 
     def resolve_command(
         self, context: click.Context, arguments: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command that the arguments name. On Windows, raise `StartupError` for one that does not work there."""
         if machine.is_windows() and arguments[0] in _NOT_ON_WINDOWS and "--help" not in arguments:
             from objstore.config.platforms import refuse_on_windows  # noqa: PLC0415 - see the module docstring
 
@@ -152,19 +178,24 @@ class Commands(click.Group):
         return sorted({*self.commands, *_LAZY_COMMANDS})
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
-        """Return the command of a name, None if there is none."""
+        """Return the command with this name, or None if there is none. Its module is imported at the first request."""
         if name in _LAZY_COMMANDS and name not in self.commands:
+            module = import_module(f"objstore.cli.{_LAZY_COMMANDS[name]}")
             attribute = "import_" if name == "import" else name.replace("-", "_")
-            self.add_command(
-                getattr(import_module(f"objstore.cli.{_LAZY_COMMANDS[name]}"), attribute)
-            )
+            self.add_command(getattr(module, attribute))
         return super().get_command(context, name)
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands in the help by `SECTIONS`, instead of alphabetically."""
         for title, names in SECTIONS.items():
-            commands = filter(None, (self.get_command(context, name) for name in names.split()))
+            rows = []
+            for name in names.split():
+                command = self.get_command(context, name)
+                if command is not None:
+                    # The padding aligns the descriptions of all sections.
+                    rows.append((f"{command.name:<13}", command.short_help or ""))
             with formatter.section(title):
-                formatter.write_dl([(f"{one.name:<13}", one.short_help or "") for one in commands])
+                formatter.write_dl(rows)
 
 
 def main() -> None:
@@ -181,7 +212,7 @@ def run_command(command: click.Command) -> NoReturn:
         error.show()
         code = error.exit_code
     except click.Abort:
-        code = 130
+        code = _EXIT_INTERRUPTED
     except StartupError as error:
         code = print_startup_error(error, "objstore-node cannot start:")
     except OSError as error:
@@ -204,6 +235,7 @@ def cli() -> None:
 
 
 def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | None) -> str | None:
+    """Return the value of --url unchanged. Raise a usage error unless it is absent or an HTTP(S) URL."""
     if url is not None and not re.match(r"https?://[^/]", url):
         raise click.BadParameter(f"{url!r} is not http(s)://HOST[:PORT]")
     return url
@@ -229,16 +261,16 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float, *, is_js
     from objstore.health.readiness_probe import ask_readiness, own_url  # noqa: PLC0415
 
     try:
-        asked = url or own_url(os.environ, config)
+        server_url = url or own_url(os.environ, config)
     except StartupError as error:
         return print_startup_error(
             error, "objstore-node healthcheck cannot determine the server address:"
         )
     except ValueError as error:
         raise click.UsageError(f"address: {error}") from error
-    is_ready, text = ask_readiness(asked, timeout_s=timeout_s)
+    is_ready, text = ask_readiness(server_url, timeout_s=timeout_s)
     with json_result(is_json=is_json) as result:
-        result.update(url=asked, is_ready=is_ready, message=text)
+        result.update(url=server_url, is_ready=is_ready, message=text)
         click.echo(text, err=not is_ready)
     return 0 if is_ready else 1
 

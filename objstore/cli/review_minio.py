@@ -39,18 +39,25 @@ Examples:
 def review_minio(volumes: tuple[Path, ...], *, acknowledge: bool, is_json: bool) -> int:
     import asyncio  # noqa: PLC0415 - keeps `--help` fast
 
-    from objstore.minio_takeover.review import review  # noqa: PLC0415
+    from objstore.minio_takeover.review import review_volumes  # noqa: PLC0415
 
     try:
-        named = [*dict.fromkeys(expand_ranges(volumes))]
-        with reach_directories(named, imports_minio=True) as directories:
-            found, known, obstacles = asyncio.run(review(directories, acknowledge=acknowledge))
+        unique_volumes = list(dict.fromkeys(expand_ranges(volumes)))
+        with reach_directories(unique_volumes, imports_minio=True) as directories:
+            review = asyncio.run(review_volumes(directories, acknowledge=acknowledge))
     except StartupError as error:
         return print_startup_error(error, "The volumes cannot be reviewed:")
     except OSError as error:
         raise click.ClickException(f"{error}. Run the command as the server's user.") from error
-    lines = [f"Acknowledged: {text}" for text in known] + [f"To review: {text}" for text in found]
-    lines += [f"Stops the import: {text}" for text in obstacles]
-    result = {"findings": found, "acknowledged": known, "obstacles": obstacles}
+    lines = [f"Acknowledged: {text}" for text in review.acknowledged]
+    lines += [f"To review: {text}" for text in review.findings]
+    lines += [f"Stops the import: {text}" for text in review.obstacles]
+    result = {
+        "findings": review.findings,
+        "acknowledged": review.acknowledged,
+        "obstacles": review.obstacles,
+    }
     echo_response(result, lines or ["No findings."], is_json=is_json)
-    return 2 if obstacles else int(bool(found))
+    if review.obstacles:
+        return 2
+    return 1 if review.findings else 0

@@ -1,4 +1,4 @@
-"""`objstore-node server`: translates MinIO's command line and variables into settings, then runs like `serve`."""
+"""The command `objstore-node server`, which accepts MinIO's command line and variables, and then runs like `serve`."""
 
 from __future__ import annotations
 
@@ -35,19 +35,25 @@ Examples:
 """
 
 
-class _Command(click.Command):
-    """A command that also takes options from `MINIO_OPTS`."""
+class _MinioCommand(click.Command):
+    """A command that also takes options from `MINIO_OPTS`, and accepts Go's forms of options, such as `-address`."""
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
-        words, rest = list[str](), [*MinioVariables(os.environ).words("MINIO_OPTS"), *arguments]
-        while rest and rest[0] != "--":
-            options, rest = leading_options(self, rest)
-            words, rest = (words + options, rest) if options else (words + rest[:1], rest[1:])
-        return super().parse_args(context, words + rest)
+        remaining = [*MinioVariables(os.environ).words("MINIO_OPTS"), *arguments]
+        normalized: list[str] = []
+        while remaining and remaining[0] != "--":
+            options, after_options = leading_options(self, remaining)
+            if options:
+                normalized += options
+                remaining = after_options
+            else:  # The next word is a volume, or an unknown option that click will reject.
+                normalized += after_options[:1]
+                remaining = after_options[1:]
+        return super().parse_args(context, normalized + remaining)
 
 
 @click.command(
-    cls=_Command,
+    cls=_MinioCommand,
     help=_HELP,
     short_help="Replace `minio server`, with MinIO's options and defaults.",
 )
@@ -74,25 +80,30 @@ class _Command(click.Command):
 @click.option("--shutdown-timeout", metavar="DURATION", help="Time limit for a graceful shutdown.")
 @click.option("--strip-leading-slashes", is_flag=True, help="Read the key /a as a, as MinIO does.")
 def server(volumes: tuple[str, ...], **options: Any) -> int:
-    from objstore.minio_takeover.opener import with_takeover  # noqa: PLC0415 - keeps `--help` fast
+    # The imports are deferred, so that `--help` is fast and a mistake in the settings is reported at once.
+    from objstore.minio_takeover.opener import with_takeover  # noqa: PLC0415
     from objstore.minio_takeover.translation import translate  # noqa: PLC0415
-    from objstore.operating_system.clock import SystemClock  # noqa: PLC0415
-    from objstore.server.launch import prepare_start, run_server  # noqa: PLC0415
+    from objstore.server import launch  # noqa: PLC0415
 
-    translation = translate(volumes, options | {"is_server": True}, os.environ)
-    prepare_start(translation.settings, "server")
+    translation = translate(volumes, options, os.environ, is_server=True)
+    settings = translation.settings
+    launch.prepare_start(settings, "server")
+
     from objstore.minio_takeover.stand_in import open_translated  # noqa: PLC0415
+    from objstore.operating_system.clock import SystemClock  # noqa: PLC0415
 
-    open_node = partial(open_translated, translation, clock=SystemClock())
-    opener = with_takeover(open_node, translation.settings, translation.targets)
-    return run_server(translation.settings, opener, started_s=STARTED_S)
+    open_stand_in = partial(open_translated, translation, clock=SystemClock())
+    open_node = with_takeover(open_stand_in, settings, translation.targets)
+    return launch.run_server(settings, open_node, started_s=STARTED_S)
 
 
 def _add_serve_options(command: click.Command) -> None:
-    """Accept the options of `serve`, which the server's messages name. Where MinIO has the same flag, that one applies."""
-    taken = {flag for one in command.params for flag in one.opts}
+    """Add the options of `serve` as hidden options, because the server's messages name them. MinIO's flags take precedence."""
+    minio_flags = set()
+    for parameter in command.params:
+        minio_flags.update(parameter.opts)
     for option in setting_options():
-        option.opts = [flag for flag in option.opts if flag not in taken]
+        option.opts = [flag for flag in option.opts if flag not in minio_flags]
         option.hidden = True
         if option.opts:
             command.params.append(option)

@@ -1,1 +1,1 @@
-"""The in-place import: a server that starts on MinIO's volumes, and the later removal of MinIO's files."""
+"""The takeover of MinIO's volumes, which the manual calls an in-place import, and the stand-in for its server. See DESIGN.md."""

@@ -31,60 +31,81 @@ def first_file_not_in_store(
 ) -> Path | None:
     """Return a plain file whose content does not match the ETag of its object in the store, or None if all match.
 
-    An object that a client has since replaced or deleted proves nothing, and neither does an ETag that is no MD5 digest.
+    A file also fails to match if a client has since replaced or deleted its object, or if the ETag is no MD5 digest.
     """
     return read_files(directories, partial(_compare, volume, buckets, directories))
 
 
 def _compare(volume: Path, buckets: Sequence[str], directories: Sequence[Path]) -> Path | None:
+    """Open the store's catalog, and return the first plain file that does not match its object, or None if all match."""
     layout = read_layout(directories)
-    bucket_ids = {name: bucket_id for bucket_id, name in layout.buckets.items()} if layout else {}
-    files, unmatched = PlainFiles(volume), None
+    bucket_ids: dict[str, BucketId] = {}
+    if layout is not None:
+        bucket_ids = {name: bucket_id for bucket_id, name in layout.buckets.items()}
+    files = PlainFiles(volume)
+    unmatched = None
     with ExitStack() as stack:
-        readers: dict[PartitionId, CatalogReader] = {}
-        for walk in catalog_walks({DriveId(str(one)): one for one in directories}):
-            reader = stack.enter_context(closing(CatalogReader(walk.path)))
-            readers |= dict.fromkeys(walk.partitions, reader)
+        readers = _open_catalog_readers(directories, stack)
         for name, _ in compared_files(volume, buckets):
             bucket, _, path = name.partition("/")
             if bucket == MINIO_NAME:
                 continue
             key = ObjectKey(os.fsencode(path))
-            stored = _stored_etag(readers, bucket_ids.get(bucket), key)
-            if stored is None or stored not in _etags_of_file(files, bucket, key):
+            stored_etag = _stored_etag(readers, bucket_ids.get(bucket), key)
+            if stored_etag is None or stored_etag not in _etags_of_file(files, bucket, key):
                 unmatched = volume / name
                 break
-    require_unchanged()
+    require_unchanged()  # If a server has opened the store meanwhile, `read_files` repeats the comparison.
     return unmatched
+
+
+def _open_catalog_readers(
+    directories: Sequence[Path], stack: ExitStack
+) -> dict[PartitionId, CatalogReader]:
+    """Open the catalog files of a store until `stack` closes, and return the reader for each partition."""
+    drives = {DriveId(str(directory)): directory for directory in directories}
+    readers = {}
+    for walk in catalog_walks(drives):
+        reader = stack.enter_context(closing(CatalogReader(walk.path)))
+        for partition in walk.partitions:
+            readers[partition] = reader
+    return readers
 
 
 def _stored_etag(
     readers: dict[PartitionId, CatalogReader], bucket_id: BucketId | None, key: ObjectKey
 ) -> str | None:
-    """The plain-file layout has no versioning, and a bucket of a standalone store has one partition."""
+    """Return the ETag of an imported object, or None if the store lacks the bucket or the object, or cannot read it."""
     if bucket_id is None or not readers:
         return None
+    # A bucket of a standalone store has one partition, and the plain layout has no versioning.
     partition = partition_of(bucket_id, 1, key)
+    reader = readers[partition]
     try:
-        _, found = readers[partition].find(bucket_id, partition, key, NULL_VERSION, with_data=False)
+        _, version = reader.find(bucket_id, partition, key, NULL_VERSION, with_data=False)
     except (ObjstoreError, apsw.Error):
         return None
-    return None if found is None else found.etag
+    return None if version is None else version.etag
 
 
 def _etags_of_file(files: PlainFiles, bucket: str, key: bytes) -> tuple[str, ...]:
-    """Return the ETags that the file's content has as one body and as MinIO's parts, or none if it cannot be read."""
+    """Return the two ETags that a file's content can have, or none if it cannot be read.
+
+    The first is that of a single upload. The second is that of a multipart upload with the parts that MinIO has recorded.
+    """
     record = next(files.versions(bucket, key), None)
     if not isinstance(record, Record) or record.data is None:
         return ()
-    whole, of_parts = hashlib.md5(usedforsecurity=False), hashlib.md5(usedforsecurity=False)
+    content_md5 = hashlib.md5(usedforsecurity=False)
+    md5_of_part_digests = hashlib.md5(usedforsecurity=False)
     try:
         for part in record.parts:
-            of_part = hashlib.md5(usedforsecurity=False)
+            part_md5 = hashlib.md5(usedforsecurity=False)
             for chunk in record.data.read(part, checks_hashes=False):
-                whole.update(chunk)
-                of_part.update(chunk)
-            of_parts.update(of_part.digest())
+                content_md5.update(chunk)
+                part_md5.update(chunk)
+            md5_of_part_digests.update(part_md5.digest())
     except ItemError:
         return ()
-    return whole.hexdigest(), f"{of_parts.hexdigest()}-{len(record.parts)}"
+    multipart_etag = f"{md5_of_part_digests.hexdigest()}-{len(record.parts)}"
+    return content_md5.hexdigest(), multipart_etag

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,29 +20,40 @@ _MARK: Final = "objstore-discarded"
 
 
 def discard(directories: Sequence[Path]) -> None:
-    """Raises `OSError`."""
-    for directory in filter(_entries, directories):
-        (directory / _MARK).touch()
-        sync_directory(directory)
+    """Empty the data directories of an unfinished store, in a way that survives a crash. Raises `OSError`."""
+    for directory in directories:
+        if _entries(directory):
+            (directory / _MARK).touch()
+            sync_directory(directory)
     finish_discarding(directories)
 
 
 def finish_discarding(directories: Sequence[Path]) -> None:
-    """Empty the directories if all are marked. Otherwise nothing was removed yet, and the marks are withdrawn."""
-    marked = [one for one in directories if os.path.lexists(one / _MARK)]
-    is_decided = all(one in marked or not _entries(one) for one in directories)
+    """Complete or cancel a discard that has marked some of the directories. Do nothing if none is marked.
+
+    If every directory is marked or already empty, all are emptied. Otherwise nothing has been removed yet, and only the marks go.
+    """
+    marked = [directory for directory in directories if os.path.lexists(directory / _MARK)]
+    is_committed = all(directory in marked or not _entries(directory) for directory in directories)
     for directory in marked:
-        for path in _entries(directory) if is_decided else ():
-            if path.is_dir():
-                shutil.rmtree(path)
-            elif path.name != _MARK:
-                path.unlink()
+        if is_committed:
+            _remove_all_but_mark(directory)
         sync_directory(directory)
         (directory / _MARK).unlink()
         sync_directory(directory)
 
 
+def _remove_all_but_mark(directory: Path) -> None:
+    for path in _entries(directory):
+        if path.is_dir():
+            shutil.rmtree(path)
+        elif path.name != _MARK:
+            path.unlink()
+
+
 def _entries(directory: Path) -> list[Path]:
-    with suppress(OSError):
+    """List a directory without the filesystem's own entries, such as `lost+found`. An unreadable one counts as empty."""
+    try:
         return [path for path in directory.iterdir() if not is_system_entry(path.name)]
-    return []
+    except OSError:
+        return []

@@ -1,4 +1,4 @@
-"""The decision whether a start needs the takeover. Every start imports this module, so it imports little."""
+"""The decision whether a server's start goes through the takeover. Every start imports this module, so it imports little."""
 
 from __future__ import annotations
 
@@ -19,8 +19,20 @@ __all__ = ["with_takeover"]
 def with_takeover(
     open_node: NodeOpener, settings: Settings, targets: Sequence[Target] = ()
 ) -> NodeOpener:
-    if any(settings.storage.import_minio or concerns_minio(one) for one in settings.storage.dirs):
-        from objstore.minio_takeover.start import open_imported  # noqa: PLC0415
+    """Return an opener that runs the takeover around `open_node`, or `open_node` itself if this start does not involve MinIO.
 
-        return partial(open_imported, open_node, targets=targets)
-    return open_node
+    `targets` are the notification targets from `MINIO_NOTIFY_*` variables, to which imported buckets may refer.
+    """
+    if not _involves_minio(settings):
+        return open_node
+    from objstore.minio_takeover.start import open_with_takeover  # noqa: PLC0415 - see the module docstring
+
+    return partial(open_with_takeover, open_node, targets=targets)
+
+
+def _involves_minio(settings: Settings) -> bool:
+    """Return whether the operator asks for an import, or a data directory has files of MinIO or of an earlier takeover."""
+    directories = settings.storage.dirs
+    if not directories:
+        return False
+    return settings.storage.import_minio or any(map(concerns_minio, directories))

@@ -1,4 +1,4 @@
-"""The record that a store was created by an in-place import. See `docs/formats/minio-import.md`."""
+"""The control store's record that a takeover has created the store. See `docs/formats/minio-import.md`."""
 
 from __future__ import annotations
 
@@ -28,9 +28,13 @@ class ImportRecord(msgspec.Struct, frozen=True, array_like=True):
     """Written before the first bucket is created. The store serves no client until `finished_at` is set."""
 
     finished_at: int = 0
+    """The time at which the import finished, or 0 before."""
     failed: int = 0
+    """The number of failures that the operator accepted."""
     unverified: int = 0
+    """The number of versions for which MinIO had no digest."""
     buckets: tuple[str, ...] = ()
+    """The names of MinIO's buckets."""
     fingerprints: tuple[int, ...] = ()
     """One for each of MinIO's drives, in any order."""
     stamp: str = ""
@@ -38,12 +42,14 @@ class ImportRecord(msgspec.Struct, frozen=True, array_like=True):
     is_outdated: bool = False
     """Whether that comparison found a difference."""
     installation: str = ""
+    """The ID of the MinIO installation."""
 
 
 _CODEC: Final = RecordCodec(ImportRecord, version=1)
 
 
 async def load_record(control: ControlStore) -> ImportRecord | None:
+    """Return the import record of an open store, or None if no import has created the store."""
     item = await control.get(MINIO_IMPORT_KEY)
     return None if item is None else _CODEC.decode(item.value)
 
@@ -53,22 +59,36 @@ async def save_record(control: ControlStore, record: ImportRecord) -> None:
 
 
 def inspect_store(directories: Sequence[Path]) -> tuple[ImportRecord | None, set[str]]:
-    """Return the record and the bucket names of a store, whether it runs or not. Blocks."""
-    directories = all_directories(directories)
+    """Read the import record and the bucket names from the files of a store, whether its server runs or not. Blocks.
+
+    The record is None if there is no store, or if no import has created it.
+    """
+    store_directories = all_directories(directories)
 
     def read() -> tuple[ImportRecord | None, set[str]]:
-        if (layout := read_layout(directories)) is None:
+        layout = read_layout(store_directories)
+        if layout is None:
             return None, set()
         with closing(ControlReader(layout.control_file)) as reader:
             item = reader.get(MINIO_IMPORT_KEY)
-        return None if item is None else _CODEC.decode(item.value), {*layout.buckets.values()}
+        record = None if item is None else _CODEC.decode(item.value)
+        return record, set(layout.buckets.values())
 
-    return read_files(directories, read)
+    return read_files(store_directories, read)
 
 
 def report_file(directories: Sequence[Path]) -> Path:
-    """Return the path of the report, in whichever order the directories are named. The journal is beside it."""
-    directories = responding(directories) or directories
-    folders = [one / _FOLDER for one in responding(directories) if os.access(one, os.W_OK)]
-    found = [folder for folder in folders if os.access(folder, os.F_OK)]
-    return (found or folders or [directories[0] / _FOLDER])[0].absolute() / "report.jsonl"
+    """Return the path of the importer's report, which is in one of the data directories. The importer's journal is beside it."""
+    return _importer_folder(directories).absolute() / "report.jsonl"
+
+
+def _importer_folder(directories: Sequence[Path]) -> Path:
+    """Return the importer's existing folder, in whichever order the directories are named, or else the place for a new one."""
+    usable = responding(directories)
+    folders = [directory / _FOLDER for directory in usable if os.access(directory, os.W_OK)]
+    for folder in folders:
+        if os.access(folder, os.F_OK):
+            return folder
+    if folders:
+        return folders[0]
+    return (usable or directories)[0] / _FOLDER

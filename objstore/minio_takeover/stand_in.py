@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
+from typing import Final
 
 import structlog
 from msgspec import structs
@@ -21,40 +22,54 @@ from objstore.service.targets.registry import TargetRegistry
 
 __all__ = ["open_translated"]
 
-_STAND_IN = "objstore runs in place of MinIO Object Storage Server"
+_STAND_IN: Final = "objstore runs in place of MinIO Object Storage Server"
+
+_log = structlog.get_logger("objstore.serve")
 
 
 @asynccontextmanager
 async def open_translated(
     translation: Translation, settings: Settings, readiness: Readiness, *, clock: Clock
 ) -> AsyncIterator[Node]:
-    """Open the node as `serve` does, with the derived cluster secret and additional banner lines."""
-    lines: list[str] = []
+    """Open the node as `serve` does, and add what a MinIO user expects.
 
-    async def register(registry: TargetRegistry) -> None:
-        targets, is_alone = translation.targets, not settings.cluster.join
-        lines.extend(await register_environment_targets(registry, targets, is_standalone=is_alone))
+    That is a cluster secret from the root keys, the notification targets from the environment, and MinIO's banner lines.
+    """
+    target_lines: list[str] = []
 
-    async with AsyncExitStack() as stack:
-        file = translation.derived_secret_file
-        with nullcontext() if file is None else _derived_secret(file, settings):
-            opening = open_node(settings, readiness, clock=clock, add_targets=register)
-            node = await stack.enter_async_context(opening)
-        lines += translation.notices
-        lines += _banner_lines(settings, translation.ignored, node.offline_count)
+    async def add_targets(registry: TargetRegistry) -> None:
+        lines = await register_environment_targets(
+            registry, translation.targets, is_standalone=not settings.cluster.join
+        )
+        target_lines.extend(lines)
+
+    async with AsyncExitStack() as while_serving:
+        with ExitStack() as while_opening:
+            if translation.derived_secret_file is not None:
+                while_opening.enter_context(
+                    _derived_secret(translation.derived_secret_file, settings)
+                )
+            node = await while_serving.enter_async_context(
+                open_node(settings, readiness, clock=clock, add_targets=add_targets)
+            )
+        minio_lines = _banner_lines(settings, translation.ignored, node.offline_count)
+        notices = (*node.notices, *target_lines, *translation.notices, *minio_lines)
         # Newer MinIO releases print their banner to standard error, and test harnesses wait for it there.
-        structlog.get_logger("objstore.serve").info(f"{_STAND_IN}. {_api_line(settings)}")
-        yield structs.replace(node, notices=(*node.notices, *lines))
+        _log.info(f"{_STAND_IN}. {_api_line(settings)}")
+        yield structs.replace(node, notices=notices)
 
 
 @contextmanager
 def _derived_secret(file: Path, settings: Settings) -> Iterator[None]:
-    """Provide the cluster secret for the start in this block. A successful start drops the previous secret."""
-    from objstore.config.minio import cluster  # noqa: PLC0415
+    """Derive the cluster secret from the root keys, and write it to `file` for the node that opens in this block.
+
+    The root keys may have changed, so the file keeps the previous secret too, until the block has ended without an error.
+    """
+    from objstore.config.minio import cluster  # noqa: PLC0415 - for clusters only
 
     secret = cluster.derive_secret(settings.access)
     cluster.store_secret(file, secret, keep_previous=True)
-    structlog.get_logger("objstore.serve").info(
+    _log.info(
         "cluster_secret_derived",
         file=str(file),
         hint="if nodes report different cluster secrets, their root keys differ",
@@ -64,17 +79,18 @@ def _derived_secret(file: Path, settings: Settings) -> Iterator[None]:
     cluster.store_secret(file, secret, keep_previous=False)
 
 
-def _banner_lines(settings: Settings, ignored: Sequence[str], offline: int) -> Iterator[str]:
-    """Yield the ignored variables, and lines in the exact form that Testcontainers modules and scripts wait for."""
+def _banner_lines(settings: Settings, ignored: Sequence[str], offline_count: int) -> Iterator[str]:
+    """Yield a line on the ignored variables, and lines in the exact form that Testcontainers modules and scripts wait for."""
     if ignored:
         yield f"IGNORED       {', '.join(ignored)}"
     yield _STAND_IN
     yield _api_line(settings)
-    online = max(0, len(settings.storage.all_dirs) - offline)
-    yield f"Status:         {online} Online, {offline} Offline."
+    online_count = max(0, len(settings.storage.all_dirs) - offline_count)
+    yield f"Status:         {online_count} Online, {offline_count} Offline."
 
 
 def _api_line(settings: Settings) -> str:
-
-    listen = settings.listen
-    return f"API: {endpoint_url(parse_address(listen.address), is_tls=listen.tls_cert is not None)}"
+    """Return MinIO's banner line with the S3 endpoint, such as `API: http://127.0.0.1:9000`."""
+    address = parse_address(settings.listen.address)
+    is_tls = settings.listen.tls_cert is not None
+    return f"API: {endpoint_url(address, is_tls=is_tls)}"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from math import ceil
 from typing import Final
 
 from objstore.cluster.tolerance import can_lose_two_drives
@@ -23,23 +24,23 @@ STANDARD: Final = "MINIO_STORAGE_CLASS_STANDARD"
 REDUCED: Final = "MINIO_STORAGE_CLASS_RRS"
 _PARITY: Final = re.compile(r"EC:([0-8])", re.IGNORECASE)
 _SET_DRIVES_MAX: Final = 16
+"""The size of MinIO's largest erasure set."""
 
 
 def translate_standard(value: str, drives_by_node: Sequence[int]) -> tuple[str, str]:
-    """Return the value of `initial_data_tolerance` that comes closest to `EC:N`, and a banner line."""
-    found = _PARITY.fullmatch(value)
-    if found is None:
+    """Return the value of `initial_data_tolerance` that comes closest to MinIO's `EC:N`, and a banner line on the result.
+
+    `drives_by_node` has the number of drives of each node.
+    """
+    match = _PARITY.fullmatch(value)
+    if match is None:
         return "auto", f"REJECTED      {STANDARD} is not EC:0 to EC:8. Correct or unset it."
-    parity, nodes, name = int(found[1]), len(drives_by_node), f"{STANDARD}={value}"
-    scheme = scheme_for_nodes(nodes) if nodes > 1 else scheme_for(drives_by_node[0])
-    members = [
-        Member(DriveId(f"{node}/{drive}"), NodeId(str(node)), ONE_ZONE)
-        for node, count in enumerate(drives_by_node)
-        for drive in range(min(count, _SET_DRIVES_MAX))
-    ]
-    goal, survived = _goal(parity, drives_by_node, members), scheme.m
-    if goal.startswith("node") and (layout := choose_layout(members, goal)):
-        survived = layout.code.m if can_lose_two_drives(members) else min(layout.code.m, 2)
+    parity = int(match[1])
+    members = _ring_members(drives_by_node)
+    goal = _closest_goal(parity, drives_by_node, members)
+    survived = _survived_drive_losses(goal, drives_by_node, members)
+
+    variable = f"{STANDARD}={value}"
     effect = "The numbers of drives and nodes determine the scheme."
     if goal != "auto":
         effect = (
@@ -47,31 +48,66 @@ def translate_standard(value: str, drives_by_node: Sequence[int]) -> tuple[str, 
             "An existing one keeps its scheme until you run `objstore-node tolerance --survive GOAL`, and `tolerance --drives 2`."
         )
     if parity <= survived:
-        return goal, f"Parity        {name} is met. {effect}"
+        return goal, f"Parity        {variable} is met. {effect}"
     return goal, (
-        f"NOT MET       {name} asks that every object survives any {counted(parity, 'drive')}, but here some survive only "
+        f"NOT MET       {variable} asks that every object survives any {counted(parity, 'drive')}, but here some survive only "
         f"{survived}. {effect} Compare layouts with `objstore-node capacity`, and unset the variable to accept this one."
     )
 
 
 def reduced_notice(value: str) -> str:
+    """Return the banner line for a value of `MINIO_STORAGE_CLASS_RRS`. In objstore, that class always has one parity shard."""
     if value.upper() in {"EC:0", "EC:1"}:
         return f"Parity        {REDUCED}={value}: REDUCED_REDUNDANCY objects have one parity shard."
     return f"NOT MET       {REDUCED}: REDUCED_REDUNDANCY objects survive only one loss. Upload them as STANDARD, and unset it."
 
 
-def _goal(parity: int, drives_by_node: Sequence[int], members: Sequence[Member]) -> str:
-    cheapest = choose_layout(members, "node")
-    if cheapest is None:
+def _ring_members(drives_by_node: Sequence[int]) -> list[Member]:
+    """Return a made-up ring member for each drive, up to one erasure set in each node, for the placement rules to evaluate."""
+    members = []
+    for node, drives_count in enumerate(drives_by_node):
+        for drive in range(min(drives_count, _SET_DRIVES_MAX)):
+            drive_id = DriveId(f"{node}/{drive}")
+            members.append(Member(drive_id, NodeId(str(node)), ONE_ZONE))
+    return members
+
+
+def _closest_goal(parity: int, drives_by_node: Sequence[int], members: Sequence[Member]) -> str:
+    """Return the value of `initial_data_tolerance` that survives about the same losses as `parity` parity shards in MinIO."""
+    node_layout = choose_layout(members, "node")
+    if node_layout is None:  # There are too few nodes for a choice.
         return "auto"
-    on_node = -(-_set_drives(drives_by_node) // len(drives_by_node))
-    if parity >= 2 * on_node:
+    # MinIO loses at most this many shards of an object together with one node.
+    shards_on_node = ceil(_erasure_set_size(drives_by_node) / len(drives_by_node))
+    if parity >= 2 * shards_on_node:
         return "two-nodes"
-    return "node" if parity <= min(on_node, cheapest.code.m, 2) else "node+drive"
+    if parity <= min(shards_on_node, node_layout.code.m, 2):
+        return "node"
+    return "node+drive"
 
 
-def _set_drives(drives_by_node: Sequence[int]) -> int:
-    """Return the size of MinIO's erasure sets: the largest divisor of the drives, if possible one that treats all nodes alike."""
+def _survived_drive_losses(
+    goal: str, drives_by_node: Sequence[int], members: Sequence[Member]
+) -> int:
+    """Return how many lost drives every object survives in a new store whose `initial_data_tolerance` is `goal`."""
+    if goal in {"node", "node+drive"}:
+        layout = choose_layout(members, goal)
+        if layout is not None:
+            if can_lose_two_drives(members):
+                return layout.code.m
+            return min(layout.code.m, 2)
+    if len(drives_by_node) > 1:
+        return scheme_for_nodes(len(drives_by_node)).m
+    return scheme_for(drives_by_node[0]).m
+
+
+def _erasure_set_size(drives_by_node: Sequence[int]) -> int:
+    """Return the number of drives that MinIO puts into each erasure set.
+
+    That is the largest divisor of all drives up to 16. MinIO prefers a symmetric size, which uses all nodes alike.
+    """
     nodes = len(drives_by_node)
-    sizes = [size for size in range(1, _SET_DRIVES_MAX + 1) if sum(drives_by_node) % size == 0]
-    return max(sizes, key=lambda size: (size > 1 and 0 in (size % nodes, nodes % size), size))
+    drives = sum(drives_by_node)
+    sizes = [size for size in range(1, _SET_DRIVES_MAX + 1) if drives % size == 0]
+    symmetric = [size for size in sizes if size > 1 and (size % nodes == 0 or nodes % size == 0)]
+    return max(symmetric or sizes)

@@ -27,7 +27,7 @@ BUILDERS = ("suggest", "format_command")
 """The functions that build a command line from its name, arguments and options."""
 WITHOUT_STORE = {"cli/options.py", "cli/output.py", "cli/minio.py"}
 """They build examples or commands, or write a launcher."""
-PRINTED_BY_CALLER = {f"cli/cluster/{name}.py" for name in ("recover", "status", "wait")} | {
+PRINTED_BY_CALLER = {f"cli/cluster/{name}.py" for name in ("recover", "status")} | {
     "minio_takeover/storage_classes.py"
 }
 """Their lines reach `with_store` in another module."""

@@ -18,7 +18,7 @@ from objstore.config.volumes import STORE_NAME, store_directories
 from objstore.minio_takeover.discard import finish_discarding
 from objstore.minio_takeover.record import inspect_store
 from objstore.minio_takeover.space import needed_bytes
-from objstore.minio_takeover.start import open_imported
+from objstore.minio_takeover.start import open_with_takeover
 from objstore.minio_takeover.translation import translate
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
@@ -57,7 +57,7 @@ def start(volume, **values):
 
     async def run():
         opener, settings = partial(open_node, clock=SystemClock()), settings_of(volume, **values)
-        async with open_imported(opener, settings, Readiness()) as node:
+        async with open_with_takeover(opener, settings, Readiness()) as node:
             await until(lambda: not node.replica_statistics().unaligned)
             return "\n".join(node.notices)
 
