@@ -14,7 +14,7 @@ pytest_plugins = ("objstore.testing.pytest_plugin",)
 
 
 def __getattr__(name: str) -> object:
-    """Import the server lazily, because pytest loads this package in every project where it is installed."""
+    """Import a public name at its first use, because pytest loads this package in every project where it is installed."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from objstore.testing import server  # noqa: PLC0415 - see above

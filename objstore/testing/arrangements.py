@@ -10,6 +10,7 @@ __all__ = ["Arrangements", "SeenRequest"]
 
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _ADVANCE_MAX: Final = timedelta(days=365_000)
+"""The limit for the sum of all advances, about 1,000 years."""
 
 
 class SeenRequest(NamedTuple):
@@ -27,10 +28,11 @@ class Arrangements(ABC):
     _advanced = timedelta(0)
     """The sum of all calls of `advance_time`. It is kept here so that it survives a restart of the server."""
     _latest_snapshot: int | None = None
+    """The number of the snapshot that `rollback` restores, or None before the first one."""
 
     @abstractmethod
     def ask(self, what: str, **arguments: Any) -> Any:
-        """Send a control command to the server process. Raises `ServerFailed`."""
+        """Send the control command named `what` to the server process, and return its result. Raises `ServerFailed`."""
 
     def reset(self) -> None:
         """Restore the initial content: the buckets in `buckets`, what `setup_file` declares, and the objects in `seed`."""
@@ -55,11 +57,11 @@ class Arrangements(ABC):
     @property
     def requests(self) -> list[SeenRequest]:
         """The last 10,000 S3 requests since the start or since `calm`, in the order of their responses."""
-        return [SeenRequest(*seen) for seen in self.ask("requests")]
+        return [SeenRequest(*fields) for fields in self.ask("requests")]
 
     @property
     def unused_faults(self) -> list[tuple[str, str | None, str | None]]:
-        """The operation, bucket and key of each injected fault that no request has met."""
+        """The operation, bucket and key of each injected fault that no request has triggered."""
         return [tuple(target) for target in self.ask("unused_faults")]
 
     def fail(
@@ -77,7 +79,7 @@ class Arrangements(ABC):
         from `objstore.model.errors`. With `key`, DeleteObjects reports the error for that key and deletes the others.
         """
         code = error if isinstance(error, str) else error.__name__
-        self._arrange(operation, times, bucket, key, error=code)
+        self._add_fault(operation, times, bucket, key, error=code)
 
     def delay(
         self,
@@ -89,7 +91,7 @@ class Arrangements(ABC):
         key: str | None = None,
     ) -> None:
         """Delay an operation before the server processes it."""
-        self._arrange(operation, times, bucket, key, delay_s=float(seconds))
+        self._add_fault(operation, times, bucket, key, delay_s=float(seconds))
 
     def cut(
         self,
@@ -104,7 +106,7 @@ class Arrangements(ABC):
 
         A shorter body loses its last byte, and a response without a body is lost entirely.
         """
-        self._arrange(operation, times, bucket, key, cut_after_bytes=after_bytes)
+        self._add_fault(operation, times, bucket, key, cut_after_bytes=after_bytes)
 
     def lose_response(
         self,
@@ -115,7 +117,7 @@ class Arrangements(ABC):
         key: str | None = None,
     ) -> None:
         """Process the request, then drop the connection without a response."""
-        self._arrange(operation, times, bucket, key, loses_response=True)
+        self._add_fault(operation, times, bucket, key, loses_response=True)
 
     def calm(self) -> None:
         """Remove all injected faults, clear the request list, and return to real time."""
@@ -135,8 +137,10 @@ class Arrangements(ABC):
         total = self._advanced + step
         if step < timedelta(0) or total > _ADVANCE_MAX:
             raise ValueError("time can only advance, by at most 1,000 years; calm() resets it")
+        start_ms = self._advanced // _MILLISECOND
         total_ms = total // _MILLISECOND
-        self.ask("prepare_advance", start_ms=self._advanced // _MILLISECOND, total_ms=total_ms)
+        # The first command can reject the advance. The second moves the clock even if it reports a failed action.
+        self.ask("prepare_advance", start_ms=start_ms, total_ms=total_ms)
         self._advanced = total
         self.ask("advance", total_ms=total_ms)
 
@@ -147,14 +151,15 @@ class Arrangements(ABC):
 
     def set_time(self, now: datetime | None) -> None:
         """Freeze the server's clock, or return to real time with None. Request signatures must be within 15 minutes of it."""
-        at = None if now is None else round(now.timestamp() * 1000)
-        self.ask("time", at=at, follows=False)
+        now_ms = None if now is None else round(now.timestamp() * 1000)
+        self.ask("time", at=now_ms, follows=False)
 
     def follow_time(self) -> None:
         """Set the server's clock from the signature date of each request. Use this in tests that freeze the client's time."""
         self.ask("time", at=None, follows=True)
 
-    def _arrange(
-        self, operation: str, times: int | None, bucket: str | None, key: str | None, **what: Any
+    def _add_fault(
+        self, operation: str, times: int | None, bucket: str | None, key: str | None, **effect: Any
     ) -> None:
-        self.ask("arrange", operation=operation, times=times, bucket=bucket, key=key, **what)
+        """Send a fault rule to the server. `effect` has the fields of `process.faults.FaultRule` that say what happens."""
+        self.ask("arrange", operation=operation, times=times, bucket=bucket, key=key, **effect)

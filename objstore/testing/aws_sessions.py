@@ -11,30 +11,40 @@ __all__ = ["new_session", "read_ahead"]
 
 
 def new_session() -> Any:
-    """Return a session as `boto3.session.Session()` makes it, which reads the environment when a client is made. Needs boto3."""
-    import boto3.session  # noqa: PLC0415 - only who wants a session needs it
+    """Return a new boto3 session that shares its service models with the other sessions of this module. Requires boto3.
+
+    Like any session, it reads the environment when a client is created.
+    """
+    import boto3.session  # noqa: PLC0415 - an optional dependency
     import botocore.session  # noqa: PLC0415 - see above
 
-    core = botocore.session.get_session()
-    loader = _loader()
-    core.register_component("data_loader", loader)
-    session = boto3.session.Session(botocore_session=core)
-    loader.search_paths[:] = dict.fromkeys(loader.search_paths)  # each session adds its own again
+    botocore_session = botocore.session.get_session()
+    loader = _shared_loader()
+    botocore_session.register_component("data_loader", loader)
+    session = boto3.session.Session(botocore_session=botocore_session)
+    # Each boto3 session appends the same search path to the loader, so remove the duplicates.
+    loader.search_paths[:] = dict.fromkeys(loader.search_paths)
     return session
 
 
 def read_ahead() -> None:
-    """Read what the first client would wait for, once, if this process has boto3: while a server starts there is time."""
+    """Load the S3 service model if this process has imported boto3, so that the first client does not wait for it.
+
+    The kit calls this while it waits for a server to start.
+    """
     if "boto3" in sys.modules:
-        _read_description_of_s3()
+        _load_s3_model()
 
 
 @cache
-def _read_description_of_s3() -> None:
+def _load_s3_model() -> None:
+    """Read the files that an S3 client needs into the cache of the shared loader. Only the first call does anything."""
     from botocore.exceptions import BotoCoreError  # noqa: PLC0415 - see above
 
-    loader = _loader()
-    with suppress(BotoCoreError):  # another release has other files, and reads them itself
+    loader = _shared_loader()
+    with suppress(
+        BotoCoreError
+    ):  # A botocore release with other files loads them when it needs them.
         for part in ("service-2", "endpoint-rule-set-1"):
             loader.load_service_model("s3", part, api_version=None)
         for name in ("endpoints", "partitions"):
@@ -42,7 +52,8 @@ def _read_description_of_s3() -> None:
 
 
 @cache
-def _loader() -> Any:
+def _shared_loader() -> Any:
+    """Return the botocore loader that all sessions share. It caches the service models that it has read."""
     from botocore.loaders import Loader  # noqa: PLC0415 - see above
 
     return Loader()

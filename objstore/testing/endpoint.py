@@ -9,7 +9,7 @@ from typing import Final, Protocol
 __all__ = ["OWN_HEADER", "SETUP_NAME", "Endpoint", "ServerFailed", "TlsFiles"]
 
 OWN_HEADER: Final = "x-objstore-kit"
-"""Marks the requests of the kit itself."""
+"""The header that marks the kit's internal requests. The server does not record them, and injects no faults into them."""
 SETUP_NAME: Final = "setup"
 """The file in the scratch directory through which the server gets its encoded setup."""
 

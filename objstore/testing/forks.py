@@ -31,13 +31,22 @@ from objstore.testing.server_link import CLOSED_IN_CHILDREN
 
 __all__ = ["ForkedProcess", "ServerProcess", "fork_from", "forked", "warm_up"]
 
-_RUN: Final = "PYTEST_XDIST_TESTRUNUID"
-"""Has the same value in all workers of a run, and another one in every other run."""
-_OWN_RUN: Final = uuid.uuid4().hex
-_ATTEMPTS: Final = 20
-_PAUSE_S: Final = 0.05
+_XDIST_RUN_VARIABLE: Final = "PYTEST_XDIST_TESTRUNUID"
+"""The variable with pytest-xdist's run ID, which is the same in all workers of a run and differs between runs."""
+_FALLBACK_RUN_ID: Final = uuid.uuid4().hex
+"""Takes the place of the run ID without pytest-xdist."""
+_CONNECT_ATTEMPTS: Final = 20
+"""With the pauses between them, the attempts give another worker 1 second to get from `bind` to `listen`."""
+_CONNECT_PAUSE_S: Final = 0.05
 """The wait for another worker that is starting the fork server."""
-_START_S: Final = 300.0
+_FORK_TIMEOUT_S: Final = 300.0
+"""The limit for a fork, including the fork server's imports. It is long so that a busy machine fails no test."""
+
+_start_counts: Counter[str] = Counter()
+"""How often this process has requested a server or a warm-up, by the socket name of the fork server."""
+_kept_connections: dict[str, socket.socket] = {}
+"""One connection to each fork server, by socket name. A fork server exits when its last connection closes."""
+_kept_connections_lock: Final = threading.Lock()
 
 
 class ServerProcess(Protocol):
@@ -51,7 +60,7 @@ class ServerProcess(Protocol):
         ...
 
     def wait(self, timeout: float | None = None) -> int:
-        """Wait for the end and return the exit code. Raises `subprocess.TimeoutExpired`."""
+        """Wait for the process to exit, and return the exit code. Raises `subprocess.TimeoutExpired`."""
         ...
 
     def send_signal(self, sig: int) -> None:
@@ -60,57 +69,67 @@ class ServerProcess(Protocol):
 
 
 class ForkedProcess:
-    """A server that another process has forked for this one."""
+    """A server that the fork server has forked for this process. It is not a child, so its exit code arrives on a socket."""
 
     def __init__(self, connection: socket.socket, pid: int, name: str = "") -> None:
+        """`connection` leads to the fork server, and `name` is the name of that server's socket."""
         self.pid = pid
         self.returncode: int | None = None
-        self._name = name
+        self._fork_server_name = name
         self._connection = connection
 
     def poll(self) -> int | None:
-        return self._ended(0)
+        """Return the exit code without waiting, or None while the process runs."""
+        return self._receive_exit_code(timeout_s=0)
 
     def wait(self, timeout: float | None = None) -> int:
-        code = self._ended(timeout)
+        """Wait for the process to exit, and return its exit code. Raises `subprocess.TimeoutExpired`."""
+        code = self._receive_exit_code(timeout)
         if code is None:
             raise subprocess.TimeoutExpired("objstore-node", timeout or 0)
         return code
 
     def send_signal(self, sig: int) -> None:
+        """Send a signal, unless the process has exited."""
         if self.poll() is None:
             os.kill(self.pid, sig)
 
-    def _ended(self, timeout_s: float | None) -> int | None:
-        if self.returncode is None:
-            self._connection.settimeout(timeout_s)
-            try:
-                told = self._connection.recv(WIRE_INTEGER.size)
-            except (BlockingIOError, TimeoutError):
-                return None
-            # If the fork server died, the server exits as soon as its control channel is closed.
-            self.returncode = WIRE_INTEGER.unpack(told)[0] if told else machine.KILLED
-            _keep(self._name, self._connection)
+    def _receive_exit_code(self, timeout_s: float | None) -> int | None:
+        """Return the exit code that the fork server reports, or None if the process still runs after `timeout_s`."""
+        if self.returncode is not None:
+            return self.returncode
+        self._connection.settimeout(timeout_s)
+        try:
+            report = self._connection.recv(WIRE_INTEGER.size)
+        except (BlockingIOError, TimeoutError):
+            return None
+        if report:
+            self.returncode = WIRE_INTEGER.unpack(report)[0]
+        else:
+            # The fork server has died. The server exits as soon as its control channel is closed.
+            self.returncode = machine.KILLED
+        _keep_connection(self._fork_server_name, self._connection)
         return self.returncode
 
 
-def _keep(name: str, connection: socket.socket | None) -> None:
-    """Hold one connection to each fork server, so that it stays alive between two servers of this process."""
-    with _keeping:
-        if earlier := _kept.pop(name, None):
-            earlier.close()
-        if connection:
-            _kept[name] = connection
+def _keep_connection(name: str, connection: socket.socket | None) -> None:
+    """Keep a connection open, so that its fork server stays alive between two servers of this process.
+
+    The connection that was kept under this socket name before is closed. With None, no new one is kept.
+    """
+    with _kept_connections_lock:
+        previous = _kept_connections.pop(name, None)
+        if previous is not None:
+            previous.close()
+        if connection is not None:
+            _kept_connections[name] = connection
 
 
 @atexit.register
 def _disconnect() -> None:
-    for name in [*_kept]:
-        _keep(name, None)
-
-
-_kept: dict[str, socket.socket] = {}
-_keeping: Final = threading.Lock()
+    """Close all kept connections, which lets each fork server exit unless it has other clients."""
+    for name in list(_kept_connections):
+        _keep_connection(name, None)
 
 
 def forked(
@@ -119,11 +138,17 @@ def forked(
     environment: Mapping[str, str],
     files: tuple[int, int],
 ) -> ForkedProcess | None:
-    """Fork a server with a control channel and a log. Return None if the caller has to start a new process instead."""
-    name = _name(launch)
-    _starts[name] += 1
-    if _starts[name] == 1 and _RUN not in os.environ:
-        return None  # most processes want only one
+    """Fork a server from the fork server. Return None if the caller has to start a new process instead.
+
+    `launch` is the command line that starts the fork server, and `command` has the server's arguments. `files` are the
+    descriptors of the server's control channel and log.
+    """
+    name = _socket_name(launch)
+    _start_counts[name] += 1
+    if _start_counts[name] == 1 and _XDIST_RUN_VARIABLE not in os.environ:
+        return (
+            None  # Most processes start only one server, and a fork server would not speed that up.
+        )
     try:
         return fork_from(launch, command, environment, files, launch_environment=environment)
     except (OSError, RuntimeError):  # pytest-socket raises the latter.
@@ -138,12 +163,17 @@ def fork_from(
     *,
     launch_environment: Mapping[str, str],
 ) -> ForkedProcess:
-    """Fork a process from the fork server that `launch` starts. `files` are its input and output. Raises `OSError`."""
-    name = _name(launch)
-    order = {"command": command, "environment": dict(environment), "folder": str(Path.cwd())}
-    connection = _connected(name, launch, launch_environment)
+    """Fork a process that runs with the arguments `command` and the variables `environment`. Raises `OSError`.
+
+    `files` are the descriptors of its input and output. If the fork server is not running yet, it is started with the command
+    line `launch` and the variables `launch_environment`.
+    """
+    name = _socket_name(launch)
+    request = {"command": command, "environment": dict(environment), "folder": str(Path.cwd())}
+    connection = _connect_with_retries(name, launch, launch_environment)
     try:
-        pid = _ordered(connection, json.dumps(order).encode() + b"\n", files)
+        message = json.dumps(request).encode() + b"\n"
+        pid = _request_fork(connection, message, files)
     except BaseException:
         connection.close()
         raise
@@ -153,65 +183,81 @@ def fork_from(
 def warm_up() -> None:
     """Start the fork server in the background, so that it has done its imports when the first server is needed."""
     launch = command_line()
-    name = _name(launch)
-    _starts[name] += 1
+    name = _socket_name(launch)
+    _start_counts[name] += 1
     with suppress(OSError, RuntimeError):
-        _keep(name, _connected(name, launch, inherited_environment()))
+        connection = _connect_with_retries(name, launch, inherited_environment())
+        _keep_connection(name, connection)
 
 
-def _name(launch: list[str]) -> str:
-    """Return the socket name of this run's fork server. Each set of resource limits has its own."""
-    run = os.environ.get(_RUN) or f"{_OWN_RUN}-{os.getpid()}"
-    facts = (run, *launch, *map(str, machine.all_limits()))
-    return "\0objstore-" + hashlib.sha256("\0".join(facts).encode()).hexdigest()[:32]
+def _socket_name(launch: list[str]) -> str:
+    """Return the name of the abstract socket on which this test run's fork server listens.
+
+    A fork inherits the fork server's code and resource limits, so each command line and each set of limits has its own name.
+    """
+    run_id = os.environ.get(_XDIST_RUN_VARIABLE) or f"{_FALLBACK_RUN_ID}-{os.getpid()}"
+    limits = [str(limit) for limit in machine.all_limits()]
+    identity = "\0".join([run_id, *launch, *limits])
+    digest = hashlib.sha256(identity.encode()).hexdigest()
+    return f"\0objstore-{digest[:32]}"
 
 
-_starts: Counter[str] = Counter()
-
-
-def _connected(name: str, launch: list[str], environment: Mapping[str, str]) -> socket.socket:
+def _connect_with_retries(
+    name: str, launch: list[str], environment: Mapping[str, str]
+) -> socket.socket:
     """Connect to this run's fork server, and start it if there is none. Raises `OSError`."""
     if not machine.is_linux():
         raise OSError(errno.ENOTSUP, "the fork server needs abstract sockets")
-    for _ in range(_ATTEMPTS):
+    for _ in range(_CONNECT_ATTEMPTS):
         connection = machine.unix_socket()
         CLOSED_IN_CHILDREN.add(connection)
         try:
-            _connect(connection, name, launch, environment)
+            _connect_once(connection, name, launch, environment)
         except BaseException as error:
             connection.close()
             if getattr(error, "errno", None) != errno.EADDRINUSE:
                 raise
-            sleep(_PAUSE_S)
+            sleep(
+                _CONNECT_PAUSE_S
+            )  # Another worker has bound the name first, and is about to listen.
         else:
             return connection
     raise TimeoutError(name)
 
 
-def _connect(
+def _connect_once(
     connection: socket.socket, name: str, launch: list[str], environment: Mapping[str, str]
 ) -> None:
+    """Connect to the socket `name`. If nothing listens there, create the socket and start a fork server on it.
+
+    Raises `OSError` with EADDRINUSE if another process creates the socket at the same time.
+    """
     try:
-        with warnings.catch_warnings(action="ignore"):  # of pytest-socket, before it refuses
+        with warnings.catch_warnings(action="ignore"):  # pytest-socket warns before it raises.
             connection.connect(name)
     except ConnectionRefusedError:
         with machine.unix_socket() as listener:
             listener.bind(name)
             listener.listen()
-            connection.connect(name)  # it ends when nobody is connected
+            # Connect before the fork server starts, because it exits only after it has had a client.
+            connection.connect(name)
             # All workers share it, so no `Popen` object may expect it to exit with this process.
             machine.spawn_detached(launch, environment, listener.fileno())
 
 
-def _ordered(connection: socket.socket, message: bytes, files: tuple[int, int]) -> int:
-    """Send an order and return the process ID. Raises `OSError` if the process ends instead."""
+def _request_fork(connection: socket.socket, message: bytes, files: tuple[int, int]) -> int:
+    """Send a launch request with its two descriptors to the fork server, and return the ID of the forked process.
+
+    Raises `OSError` if the fork server belongs to another user, exits, or does not respond in time.
+    """
     if not is_same_user(connection):
         raise PermissionError
-    connection.settimeout(_START_S)
-    sent = machine.send_descriptors(connection, message, files)
-    connection.sendall(message[sent:])
-    read_ahead()  # the other process may still be importing
-    told = connection.recv(WIRE_INTEGER.size, socket.MSG_WAITALL)
-    if not told:
+    connection.settimeout(_FORK_TIMEOUT_S)
+    sent_bytes = machine.send_descriptors(connection, message, files)
+    connection.sendall(message[sent_bytes:])
+    read_ahead()  # Use the time in which the fork server may still be importing.
+    response = connection.recv(WIRE_INTEGER.size, socket.MSG_WAITALL)
+    if not response:
         raise ConnectionResetError
-    return int(WIRE_INTEGER.unpack(told)[0])
+    (pid,) = WIRE_INTEGER.unpack(response)
+    return int(pid)

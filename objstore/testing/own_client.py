@@ -16,7 +16,7 @@ __all__ = ["OwnClient"]
 
 
 class OwnClient(RawClient):
-    """A connection of the kit to a server; what is refused raises `ValueError`."""
+    """The kit's internal connection to a server, with the root keys. An unexpected error response raises `ValueError`."""
 
     def __init__(self, server: Endpoint) -> None:
         authority = None if server.tls is None else str(server.tls.authority)
@@ -27,17 +27,23 @@ class OwnClient(RawClient):
     def ask(
         self, call: RawCall, *, refusals: Iterable[str] = (), at: datetime | None = None
     ) -> RawAnswer:
-        """Send a call, signed at a time; `refusals` are codes of errors that are fine."""
+        """Sign and send a call, and return the response. `at` is the date of the signature, by default now.
+
+        An error response raises `ValueError`, unless its S3 error code is in `refusals`.
+        """
         signed = self.signed(call, at=at, unsigned=[(OWN_HEADER, "1")])
-        return _accepted(call, self.send(signed), refusals)
+        response = self.send(signed)
+        _raise_for_error(call, response, expected_codes=refusals)
+        return response
 
     def upload(self, call: RawCall, body: SupportsRead[bytes]) -> None:
-        """Send a call with a body that is read piece by piece."""
+        """Sign and send a call with a streamed body, which is not signed. Raises `ValueError` for an error response."""
         signed = self.signed(call, payload="UNSIGNED-PAYLOAD", unsigned=[(OWN_HEADER, "1")])
-        _accepted(call, self.send_stream(signed, body), ())
+        response = self.send_stream(signed, body)
+        _raise_for_error(call, response, expected_codes=())
 
 
-def _accepted(call: RawCall, answer: RawAnswer, refusals: Iterable[str]) -> RawAnswer:
-    if answer.status >= 300 and answer.code not in refusals:
-        raise ValueError(f"{call.method} {call.path} failed: {answer.status} {answer.code}")
-    return answer
+def _raise_for_error(call: RawCall, response: RawAnswer, *, expected_codes: Iterable[str]) -> None:
+    """Raise `ValueError` if the response is an error or a redirect, unless its S3 error code is expected."""
+    if response.status >= 300 and response.code not in expected_codes:
+        raise ValueError(f"{call.method} {call.path} failed: {response.status} {response.code}")

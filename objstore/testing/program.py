@@ -21,11 +21,17 @@ MINIO_OPTIONS: Final = (
 
 
 def command_line(installation: Installation | None = None, *, knows_path: bool = True) -> list[str]:
-    """Return the start of a server's command line. With `knows_path`, its PYTHONPATH is the shell's, and is searched last."""
+    """Return the command that runs `process/launch.py` of an installation. The caller appends the server's arguments.
+
+    The last word lists the entries of PYTHONPATH that the server searches last, so that they cannot shadow its modules. Pass
+    `knows_path=False` if the server gets a PYTHONPATH of its own instead of this process's. That one is searched first as usual.
+    """
     installation = installation or find_installation()
-    shell_path = os.environ.get("PYTHONPATH", "") if knows_path and installation.is_own else ""
-    launch = installation.package / "testing" / "process" / "launch.py"
-    return [installation.python, "-P", str(launch), shell_path]
+    shell_path = ""
+    if knows_path and installation.is_own:
+        shell_path = os.environ.get("PYTHONPATH", "")
+    launcher = installation.package / "testing" / "process" / "launch.py"
+    return [installation.python, "-P", str(launcher), shell_path]
 
 
 def inherited_environment() -> dict[str, str]:

@@ -41,12 +41,12 @@ __all__ = [
     "s3_session_bucket",
 ]
 
-_QUICKLY_FORGOTTEN = ("--trash-retention-s", "0")
+_NO_TRASH_RETENTION = ("--trash-retention-s", "0")
 """Frees the space of deleted objects immediately."""
-_FROM_THE_BEGINNING = "objstore_environment"
-_SETUP_FILE = "objstore_setup_file"
-_USER = "objstore_user"
-_INSTALLATION = "objstore_installation"
+_ENVIRONMENT_OPTION = "objstore_environment"
+_SETUP_FILE_OPTION = "objstore_setup_file"
+_USER_OPTION = "objstore_user"
+_INSTALLATION_OPTION = "objstore_installation"
 _MODES = {
     "lenient": "accept canned ACLs and lax bucket names, as moto does",
     "aws_rules": "enforce AWS's rules for bucket regions and archived objects",
@@ -54,70 +54,90 @@ _MODES = {
     "minio_dialect": "allow and deny requests as `objstore-node server` does",
 }
 """Arguments of `S3Server`. Each is an ini option with the prefix `objstore_`."""
-_TWO_SERVERS = (
-    f"{_FROM_THE_BEGINNING} points at the built-in server, but this suite overrides s3_server. "
+_TWO_SERVERS_NOTICE = (
+    f"{_ENVIRONMENT_OPTION} points at the built-in server, but this suite overrides s3_server. "
     "To reach your server, create clients in a test that uses s3_environment."
 )
-_warmed: WeakSet[pytest.Config] = WeakSet()
-_planned: WeakKeyDictionary[pytest.Config, S3Server] = WeakKeyDictionary()
-"""The servers of `objstore_environment`. pytest 6 has no stash, and must still load this plugin."""
+_warmed_configs: WeakSet[pytest.Config] = WeakSet()
+"""The pytest runs that have already collected a test that needs the server."""
+_early_servers: WeakKeyDictionary[pytest.Config, S3Server] = WeakKeyDictionary()
+"""The servers that `objstore_environment` creates before collection. pytest 6 has no stash, and must still load this plugin."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Register the ini options."""
-    what = (
+    help_text = (
         "set the AWS_* environment variables before test modules are imported, so "
         "that clients created at import time use the server"
     )
-    parser.addini(_FROM_THE_BEGINNING, what, type="bool", default=False)
-    parser.addini(_SETUP_FILE, "a setup file for the server, relative to this configuration file")
-    parser.addini(_USER, "the declared user whose keys are in the AWS_* variables; root by default")
-    parser.addini(_INSTALLATION, "another environment to run the server, or its objstore-node")
-    for name, what in _MODES.items():
-        parser.addini(f"objstore_{name}", what, type="bool", default=False)
+    parser.addini(_ENVIRONMENT_OPTION, help_text, type="bool", default=False)
+    parser.addini(
+        _SETUP_FILE_OPTION, "a setup file for the server, relative to this configuration file"
+    )
+    parser.addini(
+        _USER_OPTION, "the declared user whose keys are in the AWS_* variables; root by default"
+    )
+    parser.addini(
+        _INSTALLATION_OPTION, "another environment to run the server, or its objstore-node"
+    )
+    for name, help_text in _MODES.items():
+        parser.addini(f"objstore_{name}", help_text, type="bool", default=False)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Set the AWS environment before the suite is imported. The server starts when the first test requests it."""
-    _choose_installation(early_config)
-    if early_config.getini(_FROM_THE_BEGINNING):
-        from objstore.testing.endpoint import ServerFailed  # noqa: PLC0415 - see `_new_server`
+    """With the option `objstore_environment`, point the AWS variables at the server before the suite is imported.
 
-        plan = ExitStack()
-        early_config.add_cleanup(plan.close)
-        try:
-            _planned[early_config] = server = _new_server(early_config)
-        except ServerFailed as error:
-            raise pytest.UsageError(str(error)) from None
-        plan.callback(server.close)
-        plan.enter_context(server.environment(user=early_config.getini(_USER) or None))
+    The server is only created here, which fixes its port. It starts when the first test requests it.
+    """
+    _choose_installation(early_config)
+    if not early_config.getini(_ENVIRONMENT_OPTION):
+        return
+    from objstore.testing.endpoint import ServerFailed  # noqa: PLC0415 - see `_new_server`
+
+    cleanup = ExitStack()
+    early_config.add_cleanup(cleanup.close)
+    try:
+        server = _new_server(early_config)
+    except ServerFailed as error:
+        raise pytest.UsageError(str(error)) from None
+    _early_servers[early_config] = server
+    cleanup.callback(server.close)
+    user = early_config.getini(_USER_OPTION) or None
+    cleanup.enter_context(server.environment(user=user))
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """A plugin that a conftest.py names is loaded too late for the hook above."""
+    """Apply the option `objstore_installation`, also if a conftest.py loads this plugin after `pytest_load_initial_conftests`."""
     _choose_installation(config)
 
 
 def _choose_installation(config: pytest.Config) -> None:
-    """The ini option also applies to the servers that the suite creates itself."""
-    if place := config.getini(_INSTALLATION):
-        from objstore.testing.installation import default_installation  # noqa: PLC0415 - see `_new_server`
+    """Make the option `objstore_installation` the default for all servers of this run, also those that the suite creates."""
+    place = config.getini(_INSTALLATION_OPTION)
+    if not place:
+        return
+    from objstore.testing.installation import default_installation  # noqa: PLC0415 - see `_new_server`
 
-        path = _folder(config) / Path(place).expanduser()
-        is_path = path.exists() or Path(place).name != place
-        config.add_cleanup((stack := ExitStack()).close)
-        stack.enter_context(default_installation(str(path) if is_path else place))
+    # A path is relative to the ini file. A bare name that does not exist there is searched on PATH.
+    path = _ini_folder(config) / Path(place).expanduser()
+    is_bare_name = Path(place).name == place
+    if path.exists() or not is_bare_name:
+        place = str(path)
+    cleanup = ExitStack()
+    config.add_cleanup(cleanup.close)
+    cleanup.enter_context(default_installation(place))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Start warming up a server process when the first test that needs one is collected."""
-    if "objstore_server" not in getattr(item, "fixturenames", ()) or item.config in _warmed:
+    needs_server = "objstore_server" in getattr(item, "fixturenames", ())
+    if not needs_server or item.config in _warmed_configs:
         return
-    _warmed.add(item.config)
+    _warmed_configs.add(item.config)
     if not item.config.option.collectonly:
-        from objstore.testing.endpoint import ServerFailed  # noqa: PLC0415 - see below
-        from objstore.testing.forks import warm_up  # noqa: PLC0415 - see below
+        from objstore.testing.endpoint import ServerFailed  # noqa: PLC0415 - see `_new_server`
+        from objstore.testing.forks import warm_up  # noqa: PLC0415 - see `_new_server`
 
         with suppress(ServerFailed):  # The fixture reports it.
             warm_up()
@@ -125,42 +145,55 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
-    """Show the log of a suite's own server too. It is not calmed, because its fixture may have set the time on purpose."""
+    """If a suite overrides `s3_server` with its own `S3Server`, show that server's log in the reports of failed tests too.
+
+    Its faults and clock are not reset between tests, because the suite's fixture may have set the time on purpose.
+    """
     outcome = yield
-    is_loaded = "objstore.testing.server" in sys.modules
-    if request.fixturename != "s3_server" or outcome.excinfo or not is_loaded:
+    if request.fixturename != "s3_server" or outcome.excinfo:
         return
-    from objstore.testing.pytest_reports import ServerReports  # noqa: PLC0415 - see below
-    from objstore.testing.server import S3Server  # noqa: PLC0415 - see below
+    if "objstore.testing.server" not in sys.modules:
+        return  # The fixture cannot have returned an `S3Server`.
+    from objstore.testing.pytest_reports import ServerReports  # noqa: PLC0415 - see `_new_server`
+    from objstore.testing.server import S3Server  # noqa: PLC0415 - see `_new_server`
 
-    server, plugins = outcome.get_result(), request.config.pluginmanager
-    if isinstance(server, S3Server) and not plugins.has_plugin(str(server.log_path)):
-        notice = _TWO_SERVERS if request.config in _planned else ""
-        reports = ServerReports(server, calms=False, notice=notice)
-        reports.warn_about_permissions(request.config)
-        plugins.register(reports, str(server.log_path))
-        request.addfinalizer(lambda: plugins.unregister(reports))
+    server = outcome.get_result()
+    if not isinstance(server, S3Server):
+        return
+    plugins = request.config.pluginmanager
+    plugin_name = str(server.log_path)
+    if plugins.has_plugin(plugin_name):
+        return  # This server has its reports already, as the built-in one does.
+    notice = _TWO_SERVERS_NOTICE if request.config in _early_servers else ""
+    reports = ServerReports(server, calms=False, notice=notice)
+    reports.warn_about_permissions(request.config)
+    plugins.register(reports, plugin_name)
+    request.addfinalizer(lambda: plugins.unregister(reports))
 
 
-def _folder(config: pytest.Config) -> Path:
+def _ini_folder(config: pytest.Config) -> Path:
     """Return the directory to which the paths in ini options are relative."""
     return config.inipath.parent if config.inipath else config.rootpath
 
 
 def _new_server(config: pytest.Config) -> S3Server:
-    from objstore.testing.server import S3Server  # noqa: PLC0415 - nobody else shall wait for it
+    """Create the built-in server from the ini options, without starting it."""
+    from objstore.testing.server import S3Server  # noqa: PLC0415 - a run that needs no server must not wait for imports
 
     modes = {name: config.getini(f"objstore_{name}") for name in _MODES}
-    file = _folder(config) / path if (path := config.getini(_SETUP_FILE)) else None
-    return S3Server(arguments=_QUICKLY_FORGOTTEN, syncs=False, setup_file=file, **modes)
+    setup_file = None
+    if relative_path := config.getini(_SETUP_FILE_OPTION):
+        setup_file = _ini_folder(config) / relative_path
+    return S3Server(arguments=_NO_TRASH_RETENTION, syncs=False, setup_file=setup_file, **modes)
 
 
 @pytest.fixture(scope="session")
 def objstore_server(pytestconfig: pytest.Config) -> Iterator[S3Server]:
     """Provide one running server for the whole session. It skips fsync, and failed tests show its log."""
-    from objstore.testing.pytest_reports import ServerReports  # noqa: PLC0415 - see above
+    from objstore.testing.pytest_reports import ServerReports  # noqa: PLC0415 - see `_new_server`
 
-    with _planned.get(pytestconfig) or _new_server(pytestconfig) as server:
+    server = _early_servers.get(pytestconfig) or _new_server(pytestconfig)
+    with server:
         reports = ServerReports(server)
         reports.warn_about_permissions(pytestconfig)
         pytestconfig.pluginmanager.register(reports, str(server.log_path))
@@ -206,7 +239,11 @@ def s3_session_bucket(s3_server: S3Server) -> Iterator[str]:
 def s3_make_bucket(s3_server: S3Server) -> Iterator[Callable[..., str]]:
     """Provide a function that creates a bucket, by default with a unique name. The buckets are deleted after the test."""
     with ExitStack() as stack:
-        yield lambda name="": stack.enter_context(s3_server.bucket(name))
+
+        def make_bucket(name: str = "") -> str:
+            return stack.enter_context(s3_server.bucket(name))
+
+        yield make_bucket
 
 
 @pytest.fixture
@@ -221,13 +258,18 @@ def s3_client(s3_server: S3Server) -> Iterator[Any]:
 def s3_client_for(s3_server: S3Server) -> Iterator[Callable[..., Any]]:
     """Provide a function that returns a boto3 client for a user or service account of the setup file."""
     with ExitStack() as stack:
-        yield lambda user, **more: stack.enter_context(closing(s3_server.client(user=user, **more)))
+
+        def client_for(user: str, **boto3_arguments: Any) -> Any:
+            client = s3_server.client(user=user, **boto3_arguments)
+            return stack.enter_context(closing(client))
+
+        yield client_for
 
 
 @pytest.fixture
 def iceberg_catalog(s3_server: S3Server) -> Iterator[Any]:
     """Provide a PyIceberg catalog for a new, empty warehouse that is deleted after the test. Requires the extra `iceberg`."""
-    from objstore.testing.warehouses import open_catalog  # noqa: PLC0415 - see above
+    from objstore.testing.warehouses import open_catalog  # noqa: PLC0415 - see `_new_server`
 
     with s3_server.bucket() as name, open_catalog(s3_server, name) as catalog:
         yield catalog
@@ -236,5 +278,6 @@ def iceberg_catalog(s3_server: S3Server) -> Iterator[Any]:
 @pytest.fixture
 def s3_environment(s3_server: S3Server, pytestconfig: pytest.Config) -> Iterator[dict[str, str]]:
     """Point the `AWS_*` environment variables at the server, so that a plain `boto3.client("s3")` uses it. Provides them."""
-    with s3_server.environment(user=pytestconfig.getini(_USER) or None) as variables:
+    user = pytestconfig.getini(_USER_OPTION) or None
+    with s3_server.environment(user=user) as variables:
         yield variables

@@ -13,29 +13,40 @@ from objstore.testing.server import S3Server, ServerFailed
 
 __all__ = ["ServerReports"]
 
-_SHOWN_BYTES = 10_000
-_UNDECLARED = "the file does not declare it"
-"""The cause in a note of `objstore.setup.adaptation_for_tests` about a policy, a group or a boundary."""
+_SHOWN_LOG_BYTES_MAX = 10_000
+"""The report of a failed test shows at most this much from the end of its log, so that the failure stays readable."""
+_UNDECLARED_PHRASE = "the file does not declare it"
+"""The words with which `objstore.setup.adaptation_for_tests` reports an undeclared policy, group or boundary."""
 
 
 class ServerReports:
     """A pytest plugin that is registered while its server runs."""
 
     def __init__(self, server: S3Server, *, calms: bool = True, notice: str = "") -> None:
-        """`notice` is added to the report of each failure."""
-        self._server, self._calms, self._notice = server, calms, notice
-        self._begins_at = 0
+        """With `calms`, each test begins with `server.calm()`.
+
+        `notice` is added to the report of each failure, together with the server's remarks about its setup file.
+        """
+        self._server = server
+        self._calms = calms
+        self._notice = notice
+        self._test_log_offset = 0
+        """The size of the server's log when the current test began."""
+        if server.has_ended:
+            return
         with suppress(ServerFailed):
-            if not server.has_ended and (differences := server.ask("setup_notice")):
-                self._notice = f"{notice}\nAbout the setup file: {differences}".lstrip()
+            if setup_notice := server.ask("setup_notice"):
+                self._notice = f"{notice}\nAbout the setup file: {setup_notice}".lstrip()
 
     def warn_about_permissions(self, config: pytest.Config) -> None:
         """Add a line to the summary of warnings if a test could pass only because a Deny or a boundary is missing.
 
         It bypasses the filters, so that a suite which turns warnings into errors can still use the file.
         """
-        if _UNDECLARED in self._notice:
-            message = WarningMessage(UserWarning(self._notice), UserWarning, __file__, 0)
+        if _UNDECLARED_PHRASE in self._notice:
+            message = WarningMessage(
+                UserWarning(self._notice), category=UserWarning, filename=__file__, lineno=0
+            )
             details = {
                 "warning_message": message,
                 "when": "runtest",
@@ -45,27 +56,30 @@ class ServerReports:
             config.hook.pytest_warning_recorded.call_historic(kwargs=details)
 
     def pytest_runtest_logstart(self) -> None:
-        """Take back what the test before has arranged, and remember where the log of this one begins."""
+        """Before each test, undo the previous test's faults and clock changes, and record where this test's log begins."""
         if self._calms and not self._server.has_ended:
-            with suppress(ServerFailed):  # a test of this server's end
+            with suppress(ServerFailed):  # The previous test may have killed the server.
                 self._server.calm()
         log = self._server.log_path
-        self._begins_at = log.stat().st_size if log.exists() else 0
+        self._test_log_offset = log.stat().st_size if log.exists() else 0
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_makereport(self) -> Generator[None, Any, None]:
-        """Add the log to the report of a failure."""
+        """Add the server's log and the notice to the report of a failed test."""
         outcome = yield
         report = outcome.get_result()
-        if report.failed and (text := self._logged()):
-            report.sections.append(("objstore server log", text))
-        if report.failed and self._notice:
+        if not report.failed:
+            return
+        if log_text := self._log_of_test():
+            report.sections.append(("objstore server log", log_text))
+        if self._notice:
             report.sections.append(("objstore", self._notice))
 
-    def _logged(self) -> str:
+    def _log_of_test(self) -> str:
+        """Return what the server has logged since the current test began, or only the end of it if it is long."""
         log = self._server.log_path
         if not log.exists():
             return ""
         with log.open("rb") as file:
-            file.seek(max(self._begins_at, log.stat().st_size - _SHOWN_BYTES))
+            file.seek(max(self._test_log_offset, log.stat().st_size - _SHOWN_LOG_BYTES_MAX))
             return file.read().decode(errors="replace").strip()

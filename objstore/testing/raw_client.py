@@ -28,6 +28,9 @@ __all__ = ["EMPTY_SHA256", "RawAnswer", "RawCall", "RawClient", "shifted"]
 EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 _UNRESERVED = "-._~"
 _ALGORITHM = "AWS4-HMAC-SHA256"
+_TIMESTAMP_FORMAT = "%Y%m%dT%H%M%SZ"
+_CACHED_SIGNING_KEYS_MAX = 64
+"""A signing key serves one secret, day and region, and takes four HMAC calls to derive. The limit only bounds the memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +45,9 @@ class RawAnswer:
     def code(self) -> str:
         """The S3 error code of an error document, or an empty string."""
         text = self.body.decode("utf-8", "replace")
-        return text.partition("<Code>")[2].partition("</Code>")[0]
+        _, _, after_start_tag = text.partition("<Code>")
+        code, _, _ = after_start_tag.partition("</Code>")
+        return code
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +80,7 @@ class RawClient:
     secret_key: str
     region: str = "us-east-1"
     authority: str | None = None
-    """Path of the certificate authority; None = plain http."""
+    """The path of the CA certificate to trust for HTTPS, or None for plain HTTP."""
     timeout_s: float = 300.0
     """Socket timeout, after which `TimeoutError` is raised."""
     _connection: HTTPConnection | None = field(default=None, repr=False)
@@ -104,40 +109,46 @@ class RawClient:
         is_folded: bool = True,
         dated_by: str = "x-amz-date",
     ) -> RawCall:
-        """Sign with the Authorization header; `unsigned` headers are added afterwards.
+        """Return the call with a Signature Version 4 in its Authorization header.
 
-        Unless it `is_folded`, white space in values is signed as it is sent, line ends included: what no honest client does.
+        `payload` replaces the SHA-256 of the body, `at` the current time, and `host` the Host header. `dated_by` names the header
+        that carries the date. The `unsigned` headers are added after signing. With `is_folded=False`, white space in header
+        values is signed as it is sent, including line ends, although the specification requires collapsing it.
         """
-        moment = (at or _now()).strftime("%Y%m%dT%H%M%SZ")
-        line = hashlib.sha256(call.body).hexdigest() if payload is None else payload
-        base = call.with_headers(
-            ("host", host or self.netloc), (dated_by, moment), ("x-amz-content-sha256", line)
+        timestamp = (at or _now()).strftime(_TIMESTAMP_FORMAT)
+        payload_hash = hashlib.sha256(call.body).hexdigest() if payload is None else payload
+        call = call.with_headers(
+            ("host", host or self.netloc),
+            (dated_by, timestamp),
+            ("x-amz-content-sha256", payload_hash),
         )
-        names, signature = self._signature(base, base.query, line, moment, is_folded=is_folded)
-        scope = self._scope(moment)
-        value = (
-            f"{_ALGORITHM} Credential={self.access_key}/{scope}, "
-            f"SignedHeaders={names}, Signature={signature}"
+        signed_names, signature = self._signature(
+            call, payload_hash, timestamp, is_folded=is_folded
         )
-        return base.with_headers(("authorization", value), *unsigned)
+        authorization = (
+            f"{_ALGORITHM} Credential={self.access_key}/{self._scope(timestamp)}, "
+            f"SignedHeaders={signed_names}, Signature={signature}"
+        )
+        return call.with_headers(("authorization", authorization), *unsigned)
 
     def presigned(
         self, call: RawCall, *, expires_s: int = 300, at: datetime | None = None
     ) -> RawCall:
-        """Sign with query parameters, as in a presigned URL."""
-        moment = (at or _now()).strftime("%Y%m%dT%H%M%SZ")
-        base = call.with_headers(("host", self.netloc))
-        names = ";".join(sorted({name.lower() for name, _ in base.headers}))
+        """Return the call with a signature in its query, as in a presigned URL. `at` is its date, by default now."""
+        timestamp = (at or _now()).strftime(_TIMESTAMP_FORMAT)
+        call = call.with_headers(("host", self.netloc))
+        header_names = {name.lower() for name, _ in call.headers}
         query = (
             *call.query,
             ("X-Amz-Algorithm", _ALGORITHM),
-            ("X-Amz-Credential", f"{self.access_key}/{self._scope(moment)}"),
-            ("X-Amz-Date", moment),
+            ("X-Amz-Credential", f"{self.access_key}/{self._scope(timestamp)}"),
+            ("X-Amz-Date", timestamp),
             ("X-Amz-Expires", str(expires_s)),
-            ("X-Amz-SignedHeaders", names),
+            ("X-Amz-SignedHeaders", ";".join(sorted(header_names))),
         )
-        _, signature = self._signature(base, query, "UNSIGNED-PAYLOAD", moment)
-        return replace(base, query=(*query, ("X-Amz-Signature", signature)))
+        call = replace(call, query=query)
+        _, signature = self._signature(call, "UNSIGNED-PAYLOAD", timestamp)
+        return replace(call, query=(*query, ("X-Amz-Signature", signature)))
 
     def send_stream(self, call: RawCall, body: SupportsRead[bytes]) -> RawAnswer:
         """Send a call with a streamed body. Its headers must include Content-Length."""
@@ -148,18 +159,9 @@ class RawClient:
         return self._send(call, call.body or None)
 
     def _send(self, call: RawCall, body: bytes | SupportsRead[bytes] | None) -> RawAnswer:
-        connection = self._open()
-        target = call.path + (f"?{call.query_string}" if call.query else "")
-        connection.putrequest(call.method, target, skip_host=True, skip_accept_encoding=True)
-        names = {name.lower() for name, _ in call.headers}
-        if "host" not in names:
-            connection.putheader("host", self.netloc)
-        for name, value in call.headers:
-            connection.putheader(name, value)
-        if not names & {"content-length", "transfer-encoding"} and (
-            call.body or call.method in ("PUT", "POST")
-        ):
-            connection.putheader("content-length", str(len(call.body)))
+        """Send a call with this body, and read the whole response. A failure closes the connection."""
+        connection = self._ensure_connection()
+        self._write_head(connection, call)
         try:
             connection.endheaders()
             if body is not None:
@@ -174,6 +176,22 @@ class RawClient:
             self.close()
         return RawAnswer(response.status, headers, content)
 
+    def _write_head(self, connection: HTTPConnection, call: RawCall) -> None:
+        """Buffer the request line and the headers of a call. Add only Host and Content-Length, and only if they are missing."""
+        target = call.path
+        if call.query:
+            target += f"?{call.query_string}"
+        connection.putrequest(call.method, target, skip_host=True, skip_accept_encoding=True)
+        header_names = {name.lower() for name, _ in call.headers}
+        if "host" not in header_names:
+            connection.putheader("host", self.netloc)
+        for name, value in call.headers:
+            connection.putheader(name, value)
+        declares_length = "content-length" in header_names or "transfer-encoding" in header_names
+        needs_length = bool(call.body) or call.method in ("PUT", "POST")
+        if needs_length and not declares_length:
+            connection.putheader("content-length", str(len(call.body)))
+
     def __enter__(self) -> Self:
         return self
 
@@ -181,12 +199,13 @@ class RawClient:
         self.close()
 
     def close(self) -> None:
-        """Drop the connection."""
+        """Close the connection. The next call opens a new one."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
-    def _open(self) -> HTTPConnection:
+    def _ensure_connection(self) -> HTTPConnection:
+        """Return the keep-alive connection, and create it first if there is none."""
         if self._connection is None:
             if self.authority is None:
                 self._connection = HTTPConnection(self.host, self.port, timeout=self.timeout_s)
@@ -197,36 +216,51 @@ class RawClient:
                 )
         return self._connection
 
-    def _scope(self, moment: str) -> str:
-        return f"{moment[:8]}/{self.region}/s3/aws4_request"
+    def _scope(self, timestamp: str) -> str:
+        """Return the credential scope of a signature with this timestamp: its date, the region and the service."""
+        date = timestamp[: len("YYYYMMDD")]
+        return f"{date}/{self.region}/s3/aws4_request"
 
     def _signature(
-        self,
-        call: RawCall,
-        query: tuple[tuple[str, str], ...],
-        payload: str,
-        moment: str,
-        *,
-        is_folded: bool = True,
+        self, call: RawCall, payload_hash: str, timestamp: str, *, is_folded: bool = True
     ) -> tuple[str, str]:
-        joined: dict[str, str] = {}
-        for name, value in call.headers:
-            folded = " ".join(value.split()) if is_folded else value
-            lower = name.lower()
-            joined[lower] = f"{joined[lower]},{folded}" if lower in joined else folded
-        names = ";".join(sorted(joined))
-        lines = "".join(f"{name}:{joined[name]}\n" for name in sorted(joined))
-        pairs = sorted((_encode(name), _encode(value)) for name, value in query)
-        text = "&".join(f"{name}={value}" for name, value in pairs)
-        request = f"{call.method}\n{call.path}\n{text}\n{lines}\n{names}\n{payload}"
-        digest = hashlib.sha256(request.encode()).hexdigest()
-        to_sign = "\n".join((_ALGORITHM, moment, self._scope(moment), digest))
-        key = _signing_key(self.secret_key, self._scope(moment))
-        return names, hmac.new(key, to_sign.encode(), "sha256").hexdigest()
+        """Sign all headers and query parameters of a call. Return the value of SignedHeaders, and the signature in hex."""
+        headers = _canonical_headers(call.headers, is_folded=is_folded)
+        signed_names = ";".join(headers)
+        header_lines = "".join(f"{name}:{value}\n" for name, value in headers.items())
+        query = _canonical_query(call.query)
+        canonical_request = (
+            f"{call.method}\n{call.path}\n{query}\n{header_lines}\n{signed_names}\n{payload_hash}"
+        )
+        request_hash = hashlib.sha256(canonical_request.encode()).hexdigest()
+        scope = self._scope(timestamp)
+        string_to_sign = f"{_ALGORITHM}\n{timestamp}\n{scope}\n{request_hash}"
+        key = _signing_key(self.secret_key, scope)
+        signature = hmac.new(key, string_to_sign.encode(), "sha256").hexdigest()
+        return signed_names, signature
 
 
-@lru_cache(maxsize=64)
+def _canonical_headers(headers: Iterable[tuple[str, str]], *, is_folded: bool) -> dict[str, str]:
+    """Return the headers as they are signed: sorted by lower-case name, with the values of a repeated name joined by commas.
+
+    With `is_folded`, each value is stripped and each run of white space in it becomes one space.
+    """
+    values_by_name: dict[str, list[str]] = {}
+    for name, value in headers:
+        signed_value = " ".join(value.split()) if is_folded else value
+        values_by_name.setdefault(name.lower(), []).append(signed_value)
+    return {name: ",".join(values_by_name[name]) for name in sorted(values_by_name)}
+
+
+def _canonical_query(query: Iterable[tuple[str, str]]) -> str:
+    """Return the query string as it is signed: percent-encoded, and sorted by name and value."""
+    pairs = sorted((_encode(name), _encode(value)) for name, value in query)
+    return "&".join(f"{name}={value}" for name, value in pairs)
+
+
+@lru_cache(maxsize=_CACHED_SIGNING_KEYS_MAX)
 def _signing_key(secret_key: str, scope: str) -> bytes:
+    """Derive the Signature Version 4 key for a credential scope, with one HMAC for each part of the scope."""
     key = f"AWS4{secret_key}".encode()
     for part in scope.split("/"):
         key = hmac.digest(key, part.encode(), "sha256")
@@ -234,6 +268,7 @@ def _signing_key(secret_key: str, scope: str) -> bytes:
 
 
 def _encode(text: str) -> str:
+    """Percent-encode a query name or value as Signature Version 4 requires."""
     return quote(text, safe=_UNRESERVED)
 
 

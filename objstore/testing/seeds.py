@@ -13,27 +13,30 @@ from objstore.testing.raw_client import RawCall
 
 __all__ = ["put_object", "sow"]
 
-_OF_TOOLS: Final = (".gitkeep", ".DS_Store")
-"""Files that keep an empty folder in git, or that a Mac leaves in each."""
+_IGNORED_FILES: Final = (".gitkeep", ".DS_Store")
+"""Files that are not uploaded: the placeholder that keeps an empty folder in git, and the folder metadata of macOS."""
 
 
 def sow(server: Endpoint, folder: Path) -> None:
     """Upload a folder: each folder in it becomes a bucket, and the files below that its objects. Raises `ValueError`."""
     with OwnClient(server) as client:
-        for bucket in sorted(folder.iterdir()):
-            if not bucket.is_dir() or bucket.name.startswith("."):
-                continue  # tools put theirs beside the buckets
-            client.ask(RawCall("PUT", _path(bucket.name)), refusals=("BucketAlreadyOwnedByYou",))
-            for file in _files(bucket):
-                path = _path(bucket.name, file.relative_to(bucket).as_posix())
+        for bucket_folder in sorted(folder.iterdir()):
+            bucket = bucket_folder.name
+            if not bucket_folder.is_dir() or bucket.startswith("."):
+                continue  # Plain files and the hidden folders of tools are not buckets.
+            client.ask(RawCall("PUT", _request_path(bucket)), refusals=("BucketAlreadyOwnedByYou",))
+            for file in _object_files(bucket_folder):
+                key = file.relative_to(bucket_folder).as_posix()
+                path = _request_path(bucket, key)
                 headers = (("content-length", str(file.stat().st_size)),)
                 with file.open("rb") as body:
                     client.upload(RawCall("PUT", path, headers=headers), body)
 
 
-def _files(bucket: Path) -> list[Path]:
-    found = sorted(bucket.rglob("*"))
-    return [path for path in found if path.is_file() and path.name not in _OF_TOOLS]
+def _object_files(bucket_folder: Path) -> list[Path]:
+    """Return the files at any depth below a bucket's folder that become objects, sorted by path."""
+    paths = sorted(bucket_folder.rglob("*"))
+    return [path for path in paths if path.is_file() and path.name not in _IGNORED_FILES]
 
 
 def put_object(
@@ -42,13 +45,17 @@ def put_object(
     """Store an object with this modification time, by default now. A new version is never older than the previous one."""
     if not key:
         raise ValueError("an object needs a key")
-    at = None if last_modified is None else last_modified.astimezone(UTC)
+    # A test server takes the time of the kit's internal requests from their signatures.
+    signed_at = None if last_modified is None else last_modified.astimezone(UTC)
     with OwnClient(server) as client:
-        client.ask(RawCall("PUT", _path(bucket, key), body=body), at=at)
+        client.ask(RawCall("PUT", _request_path(bucket, key), body=body), at=signed_at)
 
 
-def _path(*names: str) -> str:
-    """Return the path of a request. Raises `ValueError` for what is no text, as names of files can be."""
+def _request_path(*names: str) -> str:
+    """Return the percent-encoded request path for a bucket, or for a bucket and a key.
+
+    Raises `ValueError` if a name is not valid UTF-8, which a file name need not be.
+    """
     try:
         return "".join(f"/{quote(name, safe='/-._~')}" for name in names)
     except UnicodeEncodeError as error:

@@ -45,17 +45,21 @@ from objstore.testing.server_link import ServerLink, ServerSilent
 
 __all__ = ["S3Server", "ServerFailed", "TlsFiles"]
 
-_KEYS = ("test-access-key", "test-secret-key-0123456789")
+_DEFAULT_KEYS = ("test-access-key", "test-secret-key-0123456789")
+"""The default access key and secret key of root."""
 _MOTO_KEYS = ("FOOBARKEY", "FOOBARSECRET")
-"""`mock_aws` puts these into the environment."""
+"""The access key and secret key that moto's `mock_aws` puts into the environment."""
 _START_DEADLINE_S = 300.0
+"""The limit for a start and for a control command. It is long so that a busy machine fails no test."""
 _STOP_DEADLINE_S = 300.0
-_END_S = 10.0
-"""Time that a process may take to exit after closing its socket."""
+"""The limit for a graceful stop, after which the server is killed. It is long for the same reason."""
+_EXIT_WAIT_S = 10.0
+"""How long a process may take to exit after it has closed its control channel."""
 _LOG_TAIL_CHARS = 4_000
-_making_clients = threading.Lock()
+"""How much of the end of the log an error message shows."""
+_client_creation_lock = threading.Lock()
 """Creating a client changes `os.environ`, which all threads share."""
-_unclosed: set[S3Server] = set()
+_unclosed_servers: set[S3Server] = set()
 """Servers to close when this process exits."""
 
 
@@ -66,8 +70,8 @@ class S3Server(Arrangements):
         self,
         directories: Sequence[Path | str] | Path | str = (),
         *,
-        access_key: str = _KEYS[0],
-        secret_key: str = _KEYS[1],
+        access_key: str = _DEFAULT_KEYS[0],
+        secret_key: str = _DEFAULT_KEYS[1],
         tls: TlsFiles | None = None,
         buckets: Sequence[str] | str = (),
         config: str = "",
@@ -83,46 +87,43 @@ class S3Server(Arrangements):
         minio_dialect: bool = False,
         installation: Path | str | None = None,
     ) -> None:
+        """Choose the port and create the temporary directory, without starting the server. See docs/testing.md."""
         self._installation = find_installation(installation)
         self._setup = None
         if setup_file is not None:
             self._setup = self._installation.describe_setup(setup_file)
-        # With declared users, `mock_aws` would silently replace their keys with root's.
-        elif beside_moto and (access_key, secret_key) == _KEYS:
+        # Root takes moto's keys, but not with a setup file: `mock_aws` would silently turn its users into root.
+        if beside_moto and setup_file is None and (access_key, secret_key) == _DEFAULT_KEYS:
             access_key, secret_key = _MOTO_KEYS
         self._is_s3_only = beside_moto
         self.access_key = access_key
         self.secret_key = secret_key
         self.region = "us-east-1"
         self.tls = tls
-        if isinstance(directories, (str, Path)):
-            directories = (directories,)
         self._scratch = Path(tempfile.mkdtemp(prefix="objstore-test-"))
         if self._setup is not None:
             (self._scratch / SETUP_NAME).write_text(self._setup["setup"], encoding="ascii")
-        if not directories:
-            directories = (self._scratch / "data",)
-            directories[0].mkdir()  # what exists may have any name, and that of TMPDIR is not ours
-        self.directories = tuple(map(Path, directories))
+        self.directories = _data_directories(directories, self._scratch)
         self._buckets = (buckets,) if isinstance(buckets, str) else tuple(buckets)
         self._arguments = (arguments,) if isinstance(arguments, str) else tuple(arguments)
-        self._arguments += MINIO_OPTIONS if minio_dialect else ()
+        if minio_dialect:
+            self._arguments += MINIO_OPTIONS
         self._environment = dict(environment or {})
         self._config = config
         self._port = port or free_port()
-        self._has_own_port = not port
+        self._is_port_allocated = not port
         self._seed = None if seed is None else Path(seed)
         self._is_seeded = False
-        self._beginning: int | None = None
-        self._modes = ("synced" if syncs else "unsynced") + (",lenient" if lenient else "")
-        self._modes += ",aws_rules" if aws_rules else ""
+        self._initial_snapshot: int | None = None
+        """The snapshot of the seed and the setup that `reset` restores. The first `reset` takes it."""
+        self._modes = _modes_argument(syncs=syncs, lenient=lenient, aws_rules=aws_rules)
         self._process: ServerProcess | None = None
         self._pid = 0
         """The ID of the server itself. On Windows, `_process` can be the launcher of a virtual environment."""
         self._link: ServerLink | None = None
         self._owner_pid = os.getpid()
         self.log_path = self._scratch / "server.log"
-        _unclosed.add(self)
+        _unclosed_servers.add(self)
 
     @property
     def endpoint_url(self) -> str:
@@ -143,16 +144,18 @@ class S3Server(Arrangements):
         return self._pid
 
     def _keys_of(self, user: str | None) -> tuple[str, str]:
+        """Return the access key and secret key of a user of the setup file, or of root for None. Raises `ValueError`."""
         if user is None:
             return self.access_key, self.secret_key
         if self._setup is None:
             raise ValueError(
                 f"the user {user!r} needs setup_file=, or objstore_setup_file in pytest"
             )
-        if user not in (declared := self._setup["credentials"]):
-            names = ", ".join(declared) or "nobody"
+        credentials = self._setup["credentials"]
+        if user not in credentials:
+            names = ", ".join(credentials) or "nobody"
             raise ValueError(f"the setup file has no key for {user!r}; it has keys for {names}")
-        access_key, secret_key = declared[user]
+        access_key, secret_key = credentials[user]
         return access_key, secret_key
 
     def client_arguments(self, *, user: str | None = None) -> dict[str, Any]:
@@ -174,18 +177,22 @@ class S3Server(Arrangements):
         `user=` is as in `client_arguments`. The other arguments go to boto3.
         """
         user = more.pop("user", None)
-        with _making_clients, only_variables(self):
-            return self._session.client(service, **self.client_arguments(user=user) | more)
+        with _client_creation_lock, only_variables(self):
+            arguments = self.client_arguments(user=user) | more
+            return self._session.client(service, **arguments)
 
     @cached_property
     def _session(self) -> Any:
+        """The boto3 session that creates this server's clients."""
         return new_session()
 
     @contextlib.contextmanager
     def environment(self, *, user: str | None = None) -> Iterator[dict[str, str]]:
         """Return a context manager that points the `AWS_*` environment variables at this server, and yields them."""
         with aws_environment(self, is_s3_only=self._is_s3_only) as variables:
-            variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"] = self._keys_of(user)
+            access_key, secret_key = self._keys_of(user)
+            variables["AWS_ACCESS_KEY_ID"] = access_key
+            variables["AWS_SECRET_ACCESS_KEY"] = secret_key
             os.environ.update(variables)
             yield variables
 
@@ -205,11 +212,12 @@ class S3Server(Arrangements):
 
     @property
     def has_ended(self) -> bool:
-        """Whether the process has exited, for any reason."""
+        """Whether no server process is running: it has exited for any reason, or has not been started."""
         if self._process is None:
             return True
         if self._is_owner:
             return self._process.poll() is not None
+        # A forked child cannot poll a process that its parent started.
         return not machine.is_running(self._pid)
 
     def start(self) -> Self:
@@ -220,94 +228,114 @@ class S3Server(Arrangements):
             raise ServerFailed(
                 "this server was closed and its data was deleted: create a new S3Server"
             )
-        self._forget()
-        directories = [str(directory) for directory in self.directories]
-        address = ["--address", f"127.0.0.1:{self._port}"]
-        link = self._link = ServerLink()
-        with self.log_path.open("ab") as log, os.fdopen(link.theirs, "rb", 0) as theirs:
-            self._process = self._launched(
-                [
-                    self._modes,
-                    str(self._scratch),
-                    *directories,
-                    *address,
-                    *self._options(),
-                ],
-                (theirs.fileno(), log.fileno()),
-            )
+        self._detach_process()
+        link = ServerLink()
+        self._link = link
+        # The server gets copies of both descriptors, so this process closes its own after the launch.
+        with self.log_path.open("ab") as log, os.fdopen(link.theirs, "rb", 0) as server_end:
+            self._process = self._launch(server_end.fileno(), log.fileno())
         self._pid = self._process.pid
         try:
             read_ahead()
             self._wait_ready(link, self._process)
             if self._advanced:
-                self.advance_time()
+                self.advance_time()  # Repeat the earlier advances in the restarted server.
             self._upload_seed()
         except BaseException:
             self.kill()
             raise
         return self
 
-    def _launched(self, command: list[str], files: tuple[int, int]) -> ServerProcess:
-        """Start the process with its control link and log. Without a custom environment, fork it from a warm process."""
-        launch = command_line(self._installation, knows_path="PYTHONPATH" not in self._environment)
+    def _launch(self, link_descriptor: int, log_descriptor: int) -> ServerProcess:
+        """Start the server process, with the control channel as its input and the log as its output.
+
+        It is forked from the fork server if possible. A server with custom environment variables is always a new process,
+        because some variables take effect only when Python starts or imports a module.
+        """
+        arguments = self._launcher_arguments()
+        inherits_python_path = "PYTHONPATH" not in self._environment
+        launcher = command_line(self._installation, knows_path=inherits_python_path)
         environment = self._full_environment()
-        if not self._environment and (process := forked(launch, command, environment, files)):
-            return process
-        link, log = files
+        if not self._environment:
+            process = forked(launcher, arguments, environment, (link_descriptor, log_descriptor))
+            if process is not None:
+                return process
         return subprocess.Popen(  # noqa: S603 - our own binary
-            [*launch, *command],
+            [*launcher, *arguments],
             env=environment,
-            stdin=link,
-            stdout=log,
-            stderr=log,
+            stdin=link_descriptor,
+            stdout=log_descriptor,
+            stderr=log_descriptor,
             **machine.own_group(),
         )
 
+    def _launcher_arguments(self) -> list[str]:
+        """Return the arguments of `process/launch.py`: the modes, the scratch directory, and the arguments of `serve`."""
+        directories = [str(directory) for directory in self.directories]
+        address = ["--address", f"127.0.0.1:{self._port}"]
+        return [self._modes, str(self._scratch), *directories, *address, *self._options()]
+
     def _upload_seed(self) -> None:
+        """Upload the folder `seed`, unless there is none or the server has its objects already, as after a restart."""
         if self._seed is not None and not self._is_seeded:
             sow(self, self._seed)
             self._is_seeded = True
 
     def reset(self) -> None:
-        """See `Arrangements`."""
-        self.ask("end_delays")
+        """Restore the initial content: the buckets in `buckets`, what `setup_file` declares, and the objects in `seed`."""
+        self.ask("end_delays")  # A delayed request must not write after the reset.
         if self._seed is None and self._setup is None:
-            if self.ask("has_identities"):
-                super().reset()
-                return
-            with OwnClient(self) as client:
-                remove_all_buckets(client)
-                for name in self._buckets:
-                    client.ask(RawCall("PUT", f"/{name}"))
-        elif self._beginning is None:
+            self._reset_to_empty_buckets()
+        elif self._initial_snapshot is None:
             super().reset()
             self._is_seeded = False
             self._upload_seed()
-            self._beginning = self.ask("snapshot")  # It is restored faster than it is uploaded.
+            # Later resets restore this snapshot, which is faster than another upload.
+            self._initial_snapshot = self.ask("snapshot")
         else:
-            self.restore(self._beginning)
+            self.restore(self._initial_snapshot)
+
+    def _reset_to_empty_buckets(self) -> None:
+        """Remove all content, and leave only the buckets that the server was started with."""
+        if self.ask("has_identities"):
+            # Deleting buckets would leave users, roles and policies, so the server must empty its directories.
+            super().reset()
+            return
+        with OwnClient(self) as client:
+            remove_all_buckets(client)
+            for name in self._buckets:
+                client.ask(RawCall("PUT", f"/{name}"))
 
     def put_object(
         self, bucket: str, key: str, body: bytes = b"", *, last_modified: datetime | None = None
     ) -> None:
         """Store an object, optionally with a chosen modification time. Requires no SDK."""
-        signed_at = last_modified and last_modified - self._advanced
+        signed_at = None
+        if last_modified is not None:
+            # The server dates the object by the signature's time plus the advance of its clock.
+            signed_at = last_modified - self._advanced
         put_object(self, bucket, key, body, last_modified=signed_at)
 
     def ask(self, what: str, **arguments: Any) -> Any:
-        """See `Arrangements`."""
+        """Send the control command named `what` to the server process, and return its result.
+
+        Raises `ValueError` if the command fails, and `ServerFailed` if the server does not respond.
+        """
         if self._link is None or not self._is_owner:
             raise ServerFailed("server is not running, or belongs to another process")
         try:
-            answer = self._link.ask(what, timeout_s=_START_DEADLINE_S, **arguments)
+            response = self._link.ask(what, timeout_s=_START_DEADLINE_S, **arguments)
         except ServerSilent as error:
             raise ServerFailed(f"server did not respond: {error}\n{self.log_tail()}") from error
-        if "error" in answer:
-            raise ValueError(answer["error"])
-        return answer["result"]
+        if "error" in response:
+            raise ValueError(response["error"])
+        return response["result"]
 
     def stop(self) -> int:
-        """Stop the server gracefully (SIGTERM, then SIGKILL after a timeout), and return its exit code."""
+        """Stop the server gracefully (SIGTERM, then SIGKILL after a timeout), and return its exit code.
+
+        Does nothing and returns 0 if the server is already stopped or belongs to another process.
+        """
         process = self._process
         if process is None or self._link is None or not self._is_owner:
             return 0
@@ -317,7 +345,7 @@ class S3Server(Arrangements):
         except subprocess.TimeoutExpired as error:
             self.kill()
             raise ServerFailed(f"server did not stop in time\n{self.log_tail()}") from error
-        self._forget()
+        self._detach_process()
         return code
 
     def kill(self) -> None:
@@ -327,20 +355,22 @@ class S3Server(Arrangements):
             return
         if self._link is not None:
             self._link.crash(process.wait)
-        if process.returncode is None:  # else its number may be that of another process by now
+        if process.returncode is None:  # The ID of an exited server may belong to another process.
             machine.kill_group(self._pid)
             process.wait()
-        self._forget()
+        self._detach_process()
 
     @property
     def _is_owner(self) -> bool:
         """Whether this process started the server: a forked child inherits the object, but must not stop the server."""
         return os.getpid() == self._owner_pid
 
-    def _forget(self) -> None:
+    def _detach_process(self) -> None:
+        """Close the control channel to a server that has exited, and drop the reference to its process."""
         if self._link is not None:
             self._link.close()
-        self._process = self._link = None
+        self._process = None
+        self._link = None
 
     def restart(self) -> None:
         """Stop the server gracefully, and start it again with the same data and port."""
@@ -366,8 +396,8 @@ class S3Server(Arrangements):
             )
         with contextlib.closing(connection):
             connection.request("GET", path, headers={"Connection": "close"})
-            answer = connection.getresponse()
-            return answer.status, answer.read()
+            response = connection.getresponse()
+            return response.status, response.read()
 
     def __enter__(self) -> Self:
         try:
@@ -377,7 +407,7 @@ class S3Server(Arrangements):
             raise
 
     async def __aenter__(self) -> Self:
-        from asyncio import to_thread  # noqa: PLC0415 - a third of what this module imports, and whoever awaits has it
+        from asyncio import to_thread  # noqa: PLC0415 - slow to import, and only async callers need it
 
         return await to_thread(self.__enter__)
 
@@ -401,13 +431,16 @@ class S3Server(Arrangements):
         try:
             self.kill()
         finally:
-            if self in _unclosed and self._has_own_port:
+            if self in _unclosed_servers and self._is_port_allocated:
                 give_back(self._port)
-            _unclosed.discard(self)
+            _unclosed_servers.discard(self)
             machine.remove_folder(self._scratch)
 
     def _options(self) -> list[str]:
-        options = [option for name in self._buckets for option in ("--bucket", name)]
+        """Return the options of `serve` for the buckets, TLS, `config` and `arguments`. This also writes the config file."""
+        options = []
+        for name in self._buckets:
+            options += ["--bucket", name]
         if self.tls is not None:
             options += ["--tls-cert", str(self.tls.cert), "--tls-key", str(self.tls.key)]
         if self._config:
@@ -417,34 +450,63 @@ class S3Server(Arrangements):
         return [*options, *self._arguments]
 
     def _full_environment(self) -> dict[str, str]:
-        keys = {
+        """Return the server's environment variables: the inherited ones, overridden by the kit's, and then by the caller's."""
+        kit_variables = {
             "OBJSTORE_ROOT_ACCESS_KEY": self.access_key,
             "OBJSTORE_ROOT_SECRET_KEY": self.secret_key,
             "OBJSTORE_CONSOLE_ADDRESS": "",
         }
-        return self._installation.environment() | keys | self._environment
+        return self._installation.environment() | kit_variables | self._environment
 
     def _wait_ready(self, link: ServerLink, process: ServerProcess) -> None:
-        """Wait until the process reports readiness on its control link. Another program could be responding on its port."""
+        """Wait for the server's readiness report on the control channel, and take its process ID from it. Raises
+        `ServerFailed`.
+
+        Polling the port would not be reliable, because another program could be responding on it.
+        """
         try:
             self._pid = link.receive(_START_DEADLINE_S)["pid"]
         except ServerSilent as error:
             try:
-                code = process.wait(_END_S)
+                code = process.wait(_EXIT_WAIT_S)
             except subprocess.TimeoutExpired:
-                why = f"server was not ready after {_START_DEADLINE_S} s"
+                reason = f"server was not ready after {_START_DEADLINE_S} s"
             else:
-                why = f"server exited with code {code}"
-            raise ServerFailed(f"{why}\n{self.log_tail()}") from error
+                reason = f"server exited with code {code}"
+            raise ServerFailed(f"{reason}\n{self.log_tail()}") from error
 
     def __repr__(self) -> str:
-        where = json.dumps([str(directory) for directory in self.directories])
-        return f"S3Server({self.endpoint_url}, {where})"
+        directories = json.dumps([str(directory) for directory in self.directories])
+        return f"S3Server({self.endpoint_url}, {directories})"
+
+
+def _data_directories(
+    directories: Sequence[Path | str] | Path | str, scratch: Path
+) -> tuple[Path, ...]:
+    """Return the caller's data directories as paths. If there are none, create one in the scratch directory."""
+    if isinstance(directories, (str, Path)):
+        return (Path(directories),)
+    if directories:
+        return tuple(Path(directory) for directory in directories)
+    # The server accepts any name for a directory that exists, and the path of TMPDIR may contain any character.
+    default = scratch / "data"
+    default.mkdir()
+    return (default,)
+
+
+def _modes_argument(*, syncs: bool, lenient: bool, aws_rules: bool) -> str:
+    """Return the comma-separated modes that `process/launch.py` takes, such as "unsynced,lenient"."""
+    modes = ["synced" if syncs else "unsynced"]
+    if lenient:
+        modes.append("lenient")
+    if aws_rules:
+        modes.append("aws_rules")
+    return ",".join(modes)
 
 
 @atexit.register
-def _end_all() -> None:
+def _close_all_servers() -> None:
     """Close the servers that a script or notebook left running."""
-    for server in list(_unclosed):
-        with contextlib.suppress(OSError):  # the others want to be closed, too
+    for server in list(_unclosed_servers):
+        with contextlib.suppress(OSError):  # One failure must not keep the other servers open.
             server.close()

@@ -11,6 +11,7 @@ __all__ = ["load_test_setup", "with_master_keys"]
 
 
 def __getattr__(name: str) -> object:
+    """Import a public name at its first use, so that importing this module does not need the server's dependencies."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from objstore.testing.process import setup_file  # noqa: PLC0415 - see above

@@ -14,6 +14,7 @@ __all__ = ["catalog_properties", "make_warehouse", "open_catalog"]
 
 
 def make_warehouse(server: Endpoint, bucket: str) -> None:
+    """Register an existing bucket as an Iceberg warehouse. Raises `ValueError` if the server rejects that."""
     with OwnClient(server) as client:
         client.ask(RawCall("PUT", f"/_/api/v1/warehouses/{bucket}", body=b"{}"))
 

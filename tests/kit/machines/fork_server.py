@@ -121,9 +121,9 @@ def command_proxy() -> Path:
     if not _HAS_FORK_SERVER:
         return _install_proxy(*_NEW_INTERPRETER, "{}")
     launch, environment = _launch(None)
-    name = forks._name(launch)
-    connection = forks._connected(name, launch, environment)
-    if forks._kept.setdefault(name, connection) is not connection:
+    name = forks._socket_name(launch)
+    connection = forks._connect_with_retries(name, launch, environment)
+    if forks._kept_connections.setdefault(name, connection) is not connection:
         connection.close()  # An earlier one keeps the fork server alive.
     script = str(Path(__file__).with_name("command_proxy.py"))
     return _install_proxy(sys.executable, "-IS", script, name.removeprefix("\0"))

@@ -55,7 +55,7 @@ class WarmServer(S3Server):
         """Start the process unless it is running, and wait until it is ready. Raises `ServerFailed`."""
         if not self.has_ended:
             return self
-        self._forget()
+        self._detach_process()
         directories = [str(directory) for directory in self.directories]
         address = f"127.0.0.1:{self.port}"
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifications:

@@ -107,7 +107,7 @@ def test_a_process_that_cannot_fork_is_none(run_of_workers, tmp_path):
 def test_a_process_with_many_servers_waits_for_two(monkeypatch):
     """Suites that have a server for each class or test spend their time on tests, and those with one get no process beside it."""
     monkeypatch.delenv(RUN, raising=False)
-    monkeypatch.setattr(forks, "_starts", Counter())
+    monkeypatch.setattr(forks, "_start_counts", Counter())
     parents = []
     for _ in range(3):
         with S3Server() as server:
@@ -119,7 +119,7 @@ def test_a_process_with_many_servers_waits_for_two(monkeypatch):
 def test_a_process_that_knows_of_its_server_waits_for_none(monkeypatch):
     """Pytest imports for seconds before the first test runs: long enough for what every start does."""
     monkeypatch.delenv(RUN, raising=False)
-    monkeypatch.setattr(forks, "_starts", Counter())
+    monkeypatch.setattr(forks, "_start_counts", Counter())
     forks.warm_up()
     with S3Server() as server:
         assert (parent := parent_of(server.pid)) != os.getpid()

@@ -25,7 +25,7 @@ import objstore.testing as kit
 for module in pkgutil.iter_modules(kit.__path__, "objstore.testing."):
     importlib.import_module(module.name)
 own = ("objstore.testing", "objstore.operating_system.machine")
-new = {name for name in sys.modules.keys() - before - {"objstore"} if not name.startswith(own)}
+new = {name for name in sys.modules.keys() - before - {"objstore", "objstore.operating_system"} if not name.startswith(own)}
 print(*(name for name in new if name.partition(".")[0] not in {*sys.stdlib_module_names, "__mp_main__"}))
 """
 
@@ -93,7 +93,7 @@ def test_an_unusable_environment_is_reported_with_the_next_step(tmp_path, conten
 )
 def test_a_command_names_its_interpreter(tmp_path, command, python):
     (path := tmp_path / "objstore-node").write_bytes(command)
-    assert installation._named_in(path) == [Path(python)]
+    assert installation._interpreters_named_in(path) == [Path(python)]
 
 
 def test_a_command_of_another_kind_is_reported(tmp_path):
