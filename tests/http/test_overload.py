@@ -56,7 +56,7 @@ class Server:
         ticket = Ticket(self.scheduler, tenant, None, is_large=is_large)
         await ticket.begin(1.0)
         ticket.charge(-1.0)
-        ticket.step_at += 3600
+        ticket.step_started_at += 3600
         yield ticket.lane
         ticket.close()
 
@@ -239,7 +239,7 @@ def test_a_key_that_is_revoked_during_the_wait_is_refused(serve, wait):
             blocker = server.without_memory()
         async with blocker:
             reader, _ = await server.send(rendered(call))
-            await until(lambda: server.scheduler._waiting or server.scheduler.memory.waiting)
+            await until(lambda: server.scheduler._waiting_lanes or server.scheduler.memory.waiting)
             await Iam(web).do("DeleteAccessKey", UserName="job", AccessKeyId=key)
             await asyncio.sleep(0.3)
         assert (await response(reader))[0] == 403

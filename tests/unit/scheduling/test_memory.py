@@ -21,6 +21,20 @@ def opened(scheduler, tenant):
     return Ticket(scheduler, tenant, None, is_large=True)
 
 
+@pytest.mark.parametrize(
+    ("use", "first_bytes", "further_bytes"),
+    [(Use.SPARE, 300, 260), (Use.CLIENT, 900, 710), (Use.READ, 900, 710), (Use.SERVER, 1000, 970)],
+)
+def test_each_use_stops_at_its_documented_ceiling(use, first_bytes, further_bytes):
+    """An owner that holds 30 bytes leaves 10 free below the ceiling, except for SERVER."""
+    hold = MemoryBudget(1000).hold("a", use)
+    assert not hold.try_resize(first_bytes + 1)
+    assert hold.try_resize(first_bytes)
+    hold.resize(30)
+    assert not hold.try_resize(30 + further_bytes + 1)
+    assert hold.try_resize(30 + further_bytes)
+
+
 @pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_SEQUENCES", "5"))))
 def test_random_requests_stay_within_the_budget_and_all_end(seed):
     rng, scheduler, used = random.Random(seed), Scheduler(MemoryBudget(BUDGET)), []

@@ -103,7 +103,10 @@ def test_a_small_request_does_not_wait_behind_large_ones(light):
             await settle()
             for _ in range(20):
                 await settle(13)
-                assert sum(len(lane.queue + lane.begun) for lane in scheduler._waiting) > 50
+                assert (
+                    sum(len(lane.queue + lane.priority_queue) for lane in scheduler._waiting_lanes)
+                    > 50
+                )
                 ticket = opened(scheduler, light)
                 assert ticket.try_begin(REQUEST_S)
                 ticket.close()
