@@ -31,13 +31,14 @@ from objstore.replication.data_rings import open_rings
 
 __all__ = ["Admission"]
 
-_SMALL_CLUSTER: Final = 3
+_SMALL_CLUSTER_NODES: Final = 3
+"""A cluster with fewer data nodes than this admits a new node without `cluster add`."""
 
 _log = structlog.get_logger("objstore.cluster")
 
 
 class Admission:
-    """The admission of this node."""
+    """Holds this node back as `NEW` when it joins a small cluster, and admits it when its etcd member works."""
 
     def __init__(self, control: ControlStore, node: NodeId, address: str, folder: Path) -> None:
         self._address = address
@@ -46,7 +47,7 @@ class Admission:
         self._marker = folder / "admission"
 
     async def begin(self) -> bool:
-        """Return whether this node must register as `NEW`. Call before it registers."""
+        """Return whether this node must register as `NEW`, and if so create the marker file. Call before it registers."""
         if await holds_data(self._control, self._node):
             return False
         nodes = await list_nodes(self._control)
@@ -54,26 +55,35 @@ class Admission:
             record.address == self._address and record.out != NEW for record in nodes.values()
         )
         has_registered = self._node in nodes and bool(nodes[self._node].address)
-        is_new = not (has_registered or is_replacement)
-        is_small = sum(record.is_data_node for record in nodes.values()) < _SMALL_CLUSTER
-        if not (is_new and is_small and await self._control.list(FOUNDED, limit=1)):
+        if has_registered or is_replacement:
             return False
+        data_nodes = [record for record in nodes.values() if record.is_data_node]
+        if len(data_nodes) >= _SMALL_CLUSTER_NODES:
+            return False
+        if not await self._control.list(FOUNDED, limit=1):
+            return (
+                False  # The catalog has not been bootstrapped, so this is one of the first nodes.
+            )
         await asyncio.to_thread(attempt, self._marker, self._mark)
         return True
 
     def _mark(self) -> None:
+        """Create the marker file. Blocks."""
         self._marker.parent.mkdir(0o700, parents=True, exist_ok=True)
         self._marker.touch()
 
     async def _is_marked(self) -> bool:
+        """Return whether the marker file exists. Raises `TimeoutError` if its drive hangs."""
         return await in_folder(self._marker.parent, partial(os.path.exists, self._marker))
 
     async def is_pending(self) -> bool:
+        """Return whether this node is still `NEW` and will admit itself. False if the drive with the marker hangs."""
         with suppress(TimeoutError):
             return await self._is_new() and await self._is_marked()
         return False
 
     async def _is_new(self) -> bool:
+        """Return whether this node's record says `NEW`."""
         record = (await list_nodes(self._control)).get(self._node)
         return record is not None and record.out == NEW
 

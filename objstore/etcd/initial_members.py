@@ -10,7 +10,7 @@ existing one. So it first queries the other listed nodes, and joins if any of th
 nodes (see `next_step`) report that they are not members yet and agree on the initial members. Each of them then starts with that
 member list. A node that does not respond does not count as blank.
 
-Once the cluster exists, the same table applies to the nodes that store data (see `member_plan`).
+Once the cluster exists, the same table applies to the nodes that store data (see `member/plan.py`).
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ __all__ = [
     "first_members",
     "initial_cluster_option",
     "is_lost",
+    "is_serving",
     "missing_members",
     "next_step",
 ]
@@ -116,12 +117,18 @@ def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
     return tuple(nodes[: members_count(len(nodes))])
 
 
+def is_serving(node: NodeAddress, reports: Mapping[NodeAddress, MemberReport]) -> bool:
+    """Return whether a node has responded, and reports that its member serves."""
+    return node in reports and reports[node].is_serving
+
+
 def is_lost(nodes: Sequence[NodeAddress], reports: Mapping[NodeAddress, MemberReport]) -> bool:
     """Return whether etcd cannot regain a quorum, even if the nodes without a report return with their data."""
-    if any(part.is_serving or part.standing is MemberState.FOUNDING for part in reports.values()):
-        return False
-    possible = sum(node not in reports or reports[node].has_data for node in nodes)
-    return 2 * possible <= members_count(len(nodes))
+    for report in reports.values():
+        if report.is_serving or report.standing is MemberState.FOUNDING:
+            return False
+    may_have_data = [node for node in nodes if node not in reports or reports[node].has_data]
+    return 2 * len(may_have_data) <= members_count(len(nodes))
 
 
 def missing_members(
@@ -132,15 +139,17 @@ def missing_members(
     `serving` are the members that currently serve requests. The result is empty if etcd can already survive such a loss.
     """
     absent = [member for member in members if member not in serving]
-    if len(members) - len(absent) - 1 > len(members) // 2:
+    serving_after_a_loss = len(members) - len(absent) - 1
+    if serving_after_a_loss > len(members) // 2:
         return ()
     vacancies = max(0, members_count(len(nodes)) - len(members))
-    return (*absent, *[node for node in nodes if node not in members][:vacancies])
+    non_members = [node for node in nodes if node not in members]
+    return tuple(absent + non_members[:vacancies])
 
 
 def initial_cluster_option(nodes: Sequence[NodeAddress]) -> str:
     """Return the value of etcd's `--initial-cluster` option for a list of nodes."""
-    return ",".join(f"{each}={each.member_url}" for each in first_members(nodes))
+    return ",".join(f"{node}={node.member_url}" for node in first_members(nodes))
 
 
 def next_step(
@@ -151,10 +160,12 @@ def next_step(
     `reports` has the status of every reachable node, including this one. A bootstrap needs a report from each initial member.
     With only one initial member, it needs a report from all `nodes`, because one of the others may know of an existing cluster.
     """
-    if any(part.standing is MemberState.MEMBER for part in reports.values()):
+    if any(report.standing is MemberState.MEMBER for report in reports.values()):
         return StartAction.JOIN
     members = first_members(nodes)
     required = members if len(members) > 1 else nodes
-    if any(part.founding != initial_cluster_option(nodes) for part in reports.values()):
+    if any(report.founding != initial_cluster_option(nodes) for report in reports.values()):
         return StartAction.COMPARE
-    return StartAction.BOOTSTRAP if all(each in reports for each in required) else StartAction.WAIT
+    if all(node in reports for node in required):
+        return StartAction.BOOTSTRAP
+    return StartAction.WAIT

@@ -32,7 +32,7 @@ from objstore.model.errors import InvalidArgument, Unavailable
 
 __all__ = ["EtcdMembership", "RemovedNodes", "node_address"]
 
-_WHAT_TO_DO: Final = (
+_REMOVED_NOTICE: Final = (
     "this node was removed from the cluster and receives no data: add it "
     "again with `objstore-node cluster add {0}`, or stop it"
 )
@@ -44,29 +44,34 @@ _log = structlog.get_logger("objstore.cluster")
 
 @lru_cache(maxsize=1024)
 def node_address(text: str) -> NodeAddress:
+    """Parse a node's peer address, given as `host:port`."""
     address = parse_address(text)
     return NodeAddress(address.host, address.port)
 
 
 class RemovedNodes:
-    """Reports that this node was removed. Current while `follow` runs."""
+    """Watches this node's record, and reports if the node was removed. Keep `follow` running."""
 
     def __init__(self, control: ControlStore, node_id: str, address: str) -> None:
         self._key = NODES + node_id
         self._address = address
         jitter = Random()  # noqa: S311 - spreads retries
-        self._view = ControlView(control, self._key, jitter=jitter, on_change=self._note)
+        self._view = ControlView(control, self._key, jitter=jitter, on_change=self._log_removal)
         self.follow = self._view.follow
 
     def notice(self) -> str:
         """Return what the operator can do if this node was removed, or an empty string."""
         item = self._view.get(self._key)
         is_removed = item is not None and decode_node(item).out == REMOVED
-        return _WHAT_TO_DO.format(self._address) if is_removed else ""
+        return _REMOVED_NOTICE.format(self._address) if is_removed else ""
 
-    def _note(self, change: Change) -> None:
-        if change.value is not None and (text := self.notice()):
-            _log.warning("node_was_removed", cause=text)
+    def _log_removal(self, change: Change) -> None:
+        """Log a warning if a change of this node's record leaves it marked as removed."""
+        if change.value is None:
+            return
+        notice = self.notice()
+        if notice:
+            _log.warning("node_was_removed", cause=notice)
 
 
 class EtcdMembership:
@@ -77,11 +82,8 @@ class EtcdMembership:
 
     async def addresses(self) -> list[str]:
         """Return the peer addresses of the nodes that run a member. Raises `Unavailable`."""
-        client = EtcdClient(self._settings)
-        try:
+        with closing(EtcdClient(self._settings)) as client:
             return [str(node) for node in await member_nodes(client)]
-        finally:
-            client.close()
 
     async def resign(self, node: NodeAddress) -> None:
         """Remove the member of a running node, without the pause of an election. Raises like `remove`."""
@@ -100,13 +102,17 @@ class EtcdMembership:
             # A linearizable read fails without a quorum, and changes nothing.
             await quorum_read(client)
             members = await list_members(client)
-            gone = [each for each in members if node_address(address).member_url in each.urls]
-            for member in gone:
+            url = node_address(address).member_url
+            leaving = [member for member in members if url in member.urls]
+            for member in leaving:
                 is_sent = True
                 await remove_member(client, member)
-            voters = [each for each in members if each not in gone and not each.is_learner]
+            voters = [
+                member for member in members if member not in leaving and not member.is_learner
+            ]
             if len(voters) == 1:
-                # After a crash it would wait for the removed member, also if an earlier attempt removed that.
+                # Unless the removal is persisted, the last voter would wait for the removed member after a crash.
+                # This also applies if an earlier attempt has removed that member.
                 await persist_commits(client)
         except Unavailable as error:
             if is_sent and not any(words in str(error) for words in _REJECTIONS):
@@ -118,4 +124,4 @@ class EtcdMembership:
             ) from error
         finally:
             client.close()
-        return tuple(sorted(each.name or each.urls[0] for each in voters))
+        return tuple(sorted(voter.name or voter.urls[0] for voter in voters))

@@ -62,7 +62,7 @@ def test_a_member_without_its_data_joins_the_others(program, tmp_path, lose):
             lose(cluster, first)
             member = cluster.start(first)
             await member.serving.wait()
-            assert (await member.part()).standing is MemberState.MEMBER
+            assert (await member.report()).standing is MemberState.MEMBER
             await cluster.kill(second)  # from now on the new one is needed
             assert (await patiently(lambda: store.get("a"))).value == b"1"
         client = EtcdClient(cluster.settings)
@@ -391,7 +391,7 @@ def test_the_event_loop_does_not_touch_the_files_of_a_member(program, tmp_path, 
                     for name in ("stat", "open", "scandir", "unlink", "mkdir"):
                         patch.setattr(os, name, partial(traced, getattr(os, name)))
                     await member.serving.wait()
-                    assert (await member.part()).has_data
+                    assert (await member.report()).has_data
                 await cluster.kill(*cluster.nodes)
 
     asyncio.run(scenario())

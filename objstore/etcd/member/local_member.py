@@ -104,7 +104,7 @@ Reports = Mapping[NodeAddress, MemberReport]
 class KnownCluster(Protocol):
     """What a member needs from its node."""
 
-    async def parts(self, nodes: Sequence[NodeAddress]) -> Reports:
+    async def member_reports(self, nodes: Sequence[NodeAddress]) -> Reports:
         """Return the reports of the nodes that respond."""
         ...
 
@@ -155,11 +155,11 @@ class LocalMember:
         own: NodeAddress,
         *,
         program: EtcdProgram,
-        proof: MemberCredentials,
-        knowledge: KnownCluster,
+        credentials: MemberCredentials,
+        cluster: KnownCluster,
         ports: MemberPorts,
     ) -> None:
-        """`own` is this node's address, `proof` holds its TLS credentials, and `knowledge` is its local view of the cluster.
+        """`own` is this node's address, `credentials` holds its TLS credentials, and `cluster` is its local view of the cluster.
 
         `nodes` lists the initial nodes during bootstrap, and later all nodes with data directories. The sequence is not copied,
         so the caller's later changes to it take effect.
@@ -169,8 +169,8 @@ class LocalMember:
         self._own = own
         self._ports = ports
         self._program = program
-        self._credentials = proof
-        self._cluster = knowledge
+        self._credentials = credentials
+        self._cluster = cluster
         self._retry_s = RETRY_MIN_S
         self._join_timeout_s = timeouts.current.etcd_join_s
         self._last_warning: object = None
@@ -189,7 +189,7 @@ class LocalMember:
         self.serving = asyncio.Event()
         """Set when the etcd process has served its first quorum read, and cleared when the process exits."""
 
-    async def part(self) -> MemberReport:
+    async def report(self) -> MemberReport:
         """Return the state of this node's etcd member, as it is reported to other nodes. Raises `OSError`."""
         found = MemberSummary(self._generation, has_data=True)
         if not self.serving.is_set():
@@ -293,7 +293,7 @@ class LocalMember:
         urls = [node.member_url for node in self._cluster.foreign_nodes()]
         if not urls or self._is_outnumbered():
             return bool(urls)
-        if any(part.is_serving for part in (await self._reports()).values()):
+        if any(report.is_serving for report in (await self._reports()).values()):
             return False
         return bool(await running_versions(urls, self._credentials.client_context))
 
@@ -306,7 +306,7 @@ class LocalMember:
         founding = initial_cluster_option(self._nodes)
         reports = await self._reports()
         step = next_step(self._nodes, reports)
-        self._generation = max(part.recoveries for part in reports.values())
+        self._generation = max(report.recoveries for report in reports.values())
         if step is StartAction.JOIN:
             is_there = await self._on_drive(os.path.isdir, self._files.directory)
             return await self._join(reports) if is_there else None
@@ -316,7 +316,7 @@ class LocalMember:
                 if self._accept_version(founding_problem(self._program.version, others)):
                     return await self._on_drive(self._files.begin_bootstrap, founding)
         elif step is StartAction.COMPARE:
-            others = [str(node) for node, part in reports.items() if part.founding != founding]
+            others = [str(node) for node, report in reports.items() if report.founding != founding]
             self._warn("etcd_waits_for_the_same_list_on_all_nodes", sorted(others), own=founding)
         else:
             silent = sorted(str(node) for node in self._nodes if node not in reports)
@@ -325,8 +325,8 @@ class LocalMember:
 
     async def _reports(self) -> Reports:
         others = [node for node in self._nodes if node != self._own]
-        own = replace(await self.part(), recoveries=await self._cluster.recoveries())
-        return {self._own: own, **await self._cluster.parts(others)}
+        own = replace(await self.report(), recoveries=await self._cluster.recoveries())
+        return {self._own: own, **await self._cluster.member_reports(others)}
 
     async def _has_program(self) -> bool:
         """Read the version again, because a package upgrade replaces the executable while the node runs."""
@@ -345,7 +345,7 @@ class LocalMember:
             return False
         known = {self._own.member_url, await self._on_drive(self._files.address)}
         listed = {url for each in members for url in each.urls} - known
-        installed = {node.member_url: part.version for node, part in reports.items()}
+        installed = {node.member_url: report.version for node, report in reports.items()}
         asked = (listed | installed.keys()) - known
         running = await running_versions(asked, self._credentials.client_context)
         return self._accept_version(
@@ -380,7 +380,7 @@ class LocalMember:
 
     async def _is_obsolete(self, found: MemberSummary, reports: Reports) -> bool:
         """Return whether the local etcd data is obsolete: its member was removed, or `cluster recover` has replaced etcd."""
-        newest = max(self._cluster.fence(), *(part.recoveries for part in reports.values()))
+        newest = max(self._cluster.fence(), *(report.recoveries for report in reports.values()))
         if newest > self._generation:
             return True
         if not found.has_data:
@@ -413,7 +413,7 @@ class LocalMember:
         if len(self._nodes) == 1:
             self._warn("etcd_is_lost", "this node ran the only etcd member", next_step=_LOST)
             return None
-        serving = [node.member_url for node, part in reports.items() if part.is_serving]
+        serving = [node.member_url for node, report in reports.items() if report.is_serving]
         if serving and not await running_versions(serving, self._credentials.client_context):
             self._fail("etcd_cannot_join", _FIREWALL_THERE)
             return None
@@ -425,7 +425,7 @@ class LocalMember:
                 self._fail("etcd_cannot_join", problem)
                 return None
             self._is_joining = True
-            await remove_abandoned_learners(client, self._cluster.parts)
+            await remove_abandoned_learners(client, self._cluster.member_reports)
             listed = await add_learner(client, self._own)
             return await self._on_drive(self._files.begin_joining, listed, self._generation)
 

@@ -1,6 +1,8 @@
-"""A running node's write to etcd succeeds only when a mirror on a drive has it, because a rebuild reads only mirrors.
+"""Confirmation that a write to etcd has reached a mirror on a drive.
 
-That is normally the writer's own mirror. But that of a gateway or of a node without a working drive is lost in a crash.
+A rebuild of etcd reads only mirrors, so a running node's write succeeds only when a mirror that survives a crash has it. That is
+normally the writer's own mirror. A gateway or a node without a working drive keeps its mirror in a temporary folder, and so needs
+the confirmation of a peer. The settlement rule in `recovery/rebuild_rules.py` relies on this.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ _STORED: Final = Method[tuple[int, ...], bool]("control.stored", 5.0)
 
 
 class DurableWrites:
-    """Confirms this node's writes, and those of its peers."""
+    """Waits until this node's writes are in a mirror on a drive, and confirms those of its peers."""
 
     def __init__(self, home: ControlDirectory, peers: Sequence[RemoteNode]) -> None:
         self._home = home
@@ -37,13 +39,18 @@ class DurableWrites:
         router.register(_STORED, self._is_stored)
 
     async def confirm(self) -> None:
-        """Return when a drive has all changes of the local mirror. Raises `Unavailable`."""
+        """Return when a mirror on a drive has all changes of the local mirror. Raises `Unavailable` if no peer confirms that.
+
+        It returns at once if the nodes do not rebuild etcd by themselves.
+        """
         if self._home.is_mirror_on_drive or not self._control.is_rebuilt_if_lost():
             return
         if self._home.is_starting:
             return  # Every start repeats the registration, and a mirror can move to a drive only after it.
-        position, loop = tuple(self._control.newest), asyncio.get_running_loop()
-        calls = [loop.create_task(_ask(p, position)) for p in self._peers if p.is_connected]
+        position = tuple(self._control.newest)
+        loop = asyncio.get_running_loop()
+        connected = [peer for peer in self._peers if peer.is_connected]
+        calls = [loop.create_task(_is_stored_at(peer, position)) for peer in connected]
         try:
             pending = set(calls)
             while pending:
@@ -55,16 +62,22 @@ class DurableWrites:
         raise public_error(UNCONFIRMED)
 
     async def _is_stored(self, position: tuple[int, ...]) -> bool:
-        await self._control.reach(wanted := Position.of(position))
-        # A rebuild that has begun since then may have missed the change.
-        return self._home.is_mirror_on_drive and self._control.fence == wanted.recoveries
+        """Wait until the local mirror has reached a peer's position. Return whether a rebuild would find the changes here."""
+        wanted = Position.of(position)
+        await self._control.reach(wanted)
+        # A rebuild that has begun since the peer's write may have missed it.
+        is_same_etcd = self._control.fence == wanted.recoveries
+        return self._home.is_mirror_on_drive and is_same_etcd
 
 
-async def _ask(peer: RemoteNode, position: tuple[int, ...]) -> bool:
+async def _is_stored_at(peer: RemoteNode, position: tuple[int, ...]) -> bool:
+    """Return whether a peer confirms that its mirror has reached `position` and is on a drive. A failed call counts as False."""
     try:
         return await _STORED.call(peer, position)
     except ObjstoreError as error:
         if not is_unknown_method(error):
             return False
-    # Release 0.4.0 does not say where its mirror is. A node that is still starting rejects this call too.
-    return bool((await CONFIRM.broadcast([peer], position)).responses)
+    # Release 0.4.0 does not say where its mirror is, so any response to `CONFIRM` counts.
+    # A node that is still starting also lacks `_STORED`, but it rejects this call too.
+    responses, _ = await CONFIRM.broadcast([peer], position)
+    return bool(responses)

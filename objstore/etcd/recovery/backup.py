@@ -1,7 +1,7 @@
 """The backup file of a cluster's control store. Reading it needs no etcd.
 
-It has what people made (buckets, users, keys, settings) and what nodes have to agree on (drives, rings, leaders). Secrets are in
-it as they are in the store: sealed, except for master keys that no secret key protects.
+It has what users created (buckets, users, keys, settings) and what the nodes must agree on (drives, rings, leaders). Secrets are
+in it as they are in the store: sealed, except for master keys that no secret key protects.
 """
 
 from __future__ import annotations
@@ -31,20 +31,20 @@ __all__ = [
     "restored_content",
 ]
 
-_RINGS_LEFT_OUT: Final = 1_000
-"""So many rings may have followed on a backup. What was placed by one of them cannot be found until that is known; a new ring
-under its number would look in the wrong places, and take the shards there for left-overs."""
+_SKIPPED_RING_VERSIONS: Final = 1_000
+"""A restored store skips this many ring versions, because the cluster may have published rings after the backup. A new ring with
+the version of such a ring would look for its shards on the wrong drives, and take the real ones for leftovers."""
 
 
 class SavedItem(msgspec.Struct, frozen=True, array_like=True):
-    """One item."""
+    """One item of the control store, without its revision."""
 
     key: str
     value: bytes
 
 
 class SavedControl(msgspec.Struct, frozen=True, array_like=True):
-    """Everything, as it was at one revision."""
+    """All items of the control store at one revision. `at` is the time of the backup."""
 
     cluster: str
     revision: int
@@ -57,41 +57,56 @@ class SavedControl(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def position(self) -> tuple[int, int]:
-        """The number of the last recovery, then the revision. It orders backups, because a recovery restarts the revisions."""
-        return int(self.content.get(RECOVERIES_KEY, b"0")), self.revision
+        """A sort key for backups: the number of the last rebuild of etcd, then the revision, which a rebuild restarts."""
+        rebuild_number = int(self.content.get(RECOVERIES_KEY, b"0"))
+        return rebuild_number, self.revision
 
 
 _CODEC = RecordCodec(SavedControl, version=1)
 
 
 def encode_saved(cluster: str, revision: int, at: Instant, items: Iterable[Item]) -> bytes:
+    """Return the bytes of a backup file with these items."""
     saved = tuple(SavedItem(item.key, item.value) for item in items)
     return _CODEC.encode(SavedControl(cluster, revision, at, saved))
 
 
 def decode_saved(data: bytes) -> SavedControl:
-    """Return what is in a file; raise `CorruptRecord` for damage, `UnknownFormat` for a newer version."""
+    """Decode a backup file. Raises `CorruptRecord` if it is damaged, and `UnknownFormat` if a newer release wrote it."""
     return _CODEC.decode(data)
 
 
 def restored_content(saved: SavedControl) -> dict[str, bytes]:
-    """Return what a copy holds that is made from a backup: later rings keep their numbers to themselves. Pure."""
+    """Return the items of a mirror that is restored from a backup. Pure.
+
+    They are the saved items, the time of the backup, and a copy of each newest ring under a much higher version. The copy keeps
+    the cluster from reusing the version of a ring that was published after the backup.
+    """
     content = saved.content
     for prefix in (DATA_RINGS, METADATA_RINGS):
-        if keys := [key for key in content if key.startswith(prefix)]:
-            ring = Ring.decode(content[max(keys)])
-            later = replace(ring, version=ring.version + _RINGS_LEFT_OUT)
-            content[ring_key(prefix, later.version)] = later.encode()
-    return content | {RESTORED_KEY: b"%d" % saved.at}
+        ring_keys = [key for key in content if key.startswith(prefix)]
+        if ring_keys:
+            newest = Ring.decode(content[max(ring_keys)])
+            renumbered = replace(newest, version=newest.version + _SKIPPED_RING_VERSIONS)
+            content[ring_key(prefix, renumbered.version)] = renumbered.encode()
+    content[RESTORED_KEY] = b"%d" % saved.at
+    return content
 
 
 def recovered_content(content: Mapping[str, bytes], fence: int = 0) -> dict[str, bytes]:
-    """Return the items of a new etcd, except the cluster ID, which comes last. Its number is at least `fence`. Pure.
+    """Return the items of an etcd that is rebuilt from a mirror's `content`, except the cluster ID, which is written last. Pure.
+
+    The first item is the number of the rebuild. It is higher than the number in `content`, and at least `fence`.
 
     The coordinator item is left out: the old coordinator must not keep writing with revisions of the old store. One new session
     marker replaces the old ones, so the new etcd rejects every write that was meant for the old one.
     """
+    previous_number = int(content.get(RECOVERIES_KEY, b"0"))
+    number = max(fence, previous_number + 1)
+    items = {RECOVERIES_KEY: b"%d" % number, f"{SESSIONS}{number:016x}": b""}
     left_out = {BEGUN_KEY, CLUSTER_KEY, COORDINATOR_KEY, RESTORED_KEY, RECOVERIES_KEY}
-    recoveries = max(fence, int(content.get(RECOVERIES_KEY, b"0")) + 1)
-    kept = {k: v for k, v in content.items() if k not in left_out and not k.startswith(SESSIONS)}
-    return {RECOVERIES_KEY: b"%d" % recoveries, f"{SESSIONS}{recoveries:016x}": b"", **kept}
+    for key, value in content.items():
+        if key in left_out or key.startswith(SESSIONS):
+            continue
+        items[key] = value
+    return items

@@ -70,7 +70,8 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
             connection.close()
         reader = ControlReader(path)
         try:
-            revision, cluster = reader.revision(), reader.get(CLUSTER_KEY)
+            revision = reader.revision()
+            cluster = reader.get(CLUSTER_KEY)
             recoveries = reader.get(RECOVERIES_KEY)
         finally:
             reader.close()
@@ -89,10 +90,10 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
             f"{path.parent} belongs to cluster {cluster.value.decode()}, but the backup is from cluster {saved.cluster}",
             next_step="pass a data directory of a node of the backup's cluster",
         )
-    own = 0 if recoveries is None else int(recoveries.value), revision
-    if cluster is not None and own >= saved.position:
+    recoveries_count = 0 if recoveries is None else int(recoveries.value)
+    if cluster is not None and (recoveries_count, revision) >= saved.position:
         reason = f"revision {revision}; the backup has {saved.revision}"
-        if own[0] > saved.position[0]:
+        if recoveries_count > saved.position[0]:
             reason = "the backup predates the last `cluster recover`"
         raise StartupError(
             f"this node's mirror is at least as recent as the backup ({reason})",
@@ -101,6 +102,7 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
 
 
 async def _write(path: Path, items: Mapping[str, Item], revision: int) -> None:
+    """Replace the content of the mirror at `path` with these items."""
     copy = ControlReplica(str(path.parent), path)
     try:
         await copy.load_dump(items, revision)

@@ -1,33 +1,34 @@
-"""Control-store recovery: rebuilds etcd from the newest mirror, because every acknowledged change is in the mirror of some node.
+"""The rebuild of a lost etcd from the newest mirror. It works because every acknowledged change is in the mirror of some node.
 
-    1. the called node claims all others                   so that only one node rebuilds; each silent node must be named
-    2. every node raises its fence, on all of its drives   it never uses the old etcd again, and its mirror stops changing
-    3. the newest mirror is read                           changes have one order, so it contains all other mirrors
-    4. the called node starts a single-member etcd
-    5. all items are written, the cluster ID last          until then, no node replaces its mirror
-    6. the other nodes join                                one by one, as learners
+The node that rebuilds etcd is the *founder*. The rebuilds of a cluster have increasing numbers, which the formats call
+`recoveries`. A node's *fence* is the highest such number that it knows, and it never uses an earlier etcd.
 
-An interrupted rebuild is repeated from the start, under a higher number. An external etcd is filled only if it is empty or partly
-filled. `cluster recover` runs this as its first step, and `auto_rebuild` without an operator.
+    1. The founder claims all nodes, so that only one node rebuilds (`claims`).
+    2. Every node raises its fence on all of its drives. It leaves the old etcd for good, and its mirror stops changing.
+    3. The founder reads the newest mirror. All changes have one order, so that mirror contains all others.
+    4. The founder starts an etcd with a single member.
+    5. The founder writes all items, the cluster ID last. Until then, no node replaces its mirror (`fill`).
+    6. The other nodes join one by one, as learners.
+
+An interrupted rebuild is repeated from the start, under a higher number. An external etcd skips steps 2 and 4, and is filled only
+if it is empty or partly filled. `cluster recover` runs a rebuild as its first step, and `auto_rebuild` runs one unattended.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
-from time import monotonic
 from typing import Final, NamedTuple
 
 import msgspec
 import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
-from objstore.cluster.control.keys import EXPELLED, PENDING_KEY
 from objstore.cluster.control.lineage import ControlDump
-from objstore.cluster.control.store import CLUSTER_KEY, Item, Precondition
+from objstore.cluster.control.store import Item
 from objstore.cluster.folder_io import in_folder
 from objstore.cluster.nodes import NODES, decode_node
 from objstore.cluster.peers.peer import Peer
@@ -42,34 +43,35 @@ from objstore.etcd.recovery.backup import (
     encode_saved,
     recovered_content,
 )
-from objstore.etcd.recovery.rebuild_rules import Evidence, RecoveryState, judge
-from objstore.model.errors import CorruptRecord, InvalidArgument, ObjstoreError, Unavailable
+from objstore.etcd.recovery.claims import RebuildClaims
+from objstore.etcd.recovery.fill import fill_etcd
+from objstore.etcd.recovery.rebuild_rules import Evidence, RecoveryState, check_operator_rebuild
+from objstore.model.errors import CorruptRecord, InvalidArgument, Unavailable
 from objstore.model.instant import Clock
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
-from objstore.runtime.tasks import background, gather
+from objstore.runtime.tasks import gather
 
 __all__ = [
     "EXPORT",
     "PLAN_REBUILD",
     "RECOVER",
     "RECOVER_WITH",
+    "LocalEtcd",
     "Piece",
     "Recovered",
     "Recovery",
     "RecoveryRequest",
-    "Seat",
     "fetch_saved",
 ]
 
 _PIECE_BYTES: Final = 512 * 1024
+"""An export travels in pieces of this size, because an RPC frame holds at most 1 MiB."""
 _EXPORTS_MAX: Final = 4
-_FOUNDING_S: Final = 120.0
-_CLAIM_S: Final = 5.0
-"""A claim lasts this long unless it is renewed. It only prevents wasted work: the fences keep two rebuilds apart."""
-_LOOK_S: Final = 0.2
-_AT_ONCE: Final = 64
+"""The most exports that a node keeps in memory. A further one displaces the oldest."""
+_CLAIM_POLL_S: Final = 0.2
+"""How often a node checks whether the claim of another node has ended."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -89,6 +91,7 @@ class Piece(msgspec.Struct, frozen=True):
 
     token: str
     size_bytes: int
+    """The size of the whole export."""
     data: bytes
     is_own: bool
     """The export is the node's mirror, not a dump of etcd."""
@@ -108,16 +111,15 @@ class Recovered(msgspec.Struct, frozen=True, kw_only=True):
 
 EXPORT: Final = Method[RecoveryRequest, Piece]("control.export", 10.0)
 """Returns a piece of a backup of etcd, or of the node's mirror."""
-STANDING: Final = Method[None, RecoveryState]("control.standing", 10.0)
-BEGIN_ANEW: Final = Method[None, None]("control.begin_anew", 10.0)
-"""Like `FENCE`, between nodes of which one runs a release up to 0.4.0."""
-FENCE: Final = Method[tuple[str, int, bool], None]("control.fence", 10.0)
-"""Takes the address of the node that rebuilds etcd, the number of the rebuild, and whether a drive must record it.
-A node accepts each number only once."""
-JOIN: Final = Method[None, None]("control.join", 10.0)
+RECOVERY_STATE: Final = Method[None, RecoveryState]("control.standing", 10.0)
+"""Returns the state of the called node's mirror and etcd member."""
+_FENCE: Final = Method[tuple[str, int, bool], None]("control.fence", 10.0)
+"""Makes the called node leave the old etcd. Takes the founder's address, the number of the rebuild, and whether a drive must
+record that number. A node accepts each number only once."""
+_OLD_FENCE: Final = Method[None, None]("control.begin_anew", 10.0)
+"""Like `_FENCE`, between nodes of which one runs a release up to 0.4.0."""
+_JOIN: Final = Method[None, None]("control.join", 10.0)
 """Lets the node's etcd member join the new etcd cluster."""
-CLAIM: Final = Method[tuple[str, bool], bool]("control.claim", 10.0)
-"""Reserves the called node for the rebuild of the node at an address, or with False releases it. Returns whether it is free."""
 RECOVER: Final = Method[list[str], Recovered]("control.recover", 900.0)
 """Rebuilds etcd. The request lists the nodes that are permanently lost."""
 RECOVER_WITH: Final = Method[tuple[list[str], dict[str, bytes]], Recovered](
@@ -129,41 +131,62 @@ PLAN_REBUILD: Final = Method[list[str], Recovered | None]("recovery.plan_etcd", 
 
 
 async def fetch_saved(node: Client, *, is_own: bool) -> tuple[bytes, bool]:
-    """Download a node's mirror or a dump of etcd. Return the encoded export, and whether it is the mirror."""
-    data, request = bytearray(), RecoveryRequest(is_own=is_own)
+    """Download the control store from a node. Return the encoded `SavedControl`, and whether it is from the node's mirror.
+
+    With `is_own`, the node sends its mirror. Otherwise it sends a dump of etcd if it can.
+    """
+    data = bytearray()
+    request = RecoveryRequest(is_own=is_own)
     while True:
         piece = await EXPORT.call(node, request)
         data += piece.data
         if len(data) >= piece.size_bytes:
             return bytes(data), piece.is_own
-        request = RecoveryRequest(piece.token, len(data))
+        request = RecoveryRequest(token=piece.token, offset=len(data))
 
 
-class Seat(NamedTuple):
-    """This node's address and its etcd membership."""
+class LocalEtcd(NamedTuple):
+    """What a rebuild needs to know about this node and its etcd member."""
 
     address: str
-    etcd: Callable[[Path], MemberFiles] | None
-    """Returns the member's files in a folder. None if this node runs no etcd member."""
+    member_files: Callable[[Path], MemberFiles] | None
+    """Returns the member's files in a folder. None if this node cannot run an etcd member, as with an external etcd."""
     members_count: Callable[[], Awaitable[int]]
     """Returns the number of etcd members, including offline ones."""
     connect: Callable[[], AbstractAsyncContextManager[EtcdControlStore]]
     """Returns a client for the etcd to fill. For a managed etcd it reaches only the member of this node."""
-    cannot_start: Callable[[], bool] = bool
-    """Returns whether the member's data is damaged, or the installed etcd may not open it."""
+    cannot_start: Callable[[], bool]
+    """Returns whether the member's data is damaged, or the installed etcd must not open it."""
     node_id: str = ""
 
 
+class _Export(NamedTuple):
+    """An encoded `SavedControl`, and whether it is from the mirror rather than from etcd."""
+
+    data: bytes
+    is_mirror: bool
+
+
 class _Plan(NamedTuple):
+    """What a rebuild will write, and which nodes take part in it."""
+
     result: Recovered
     cluster: str
     content: Mapping[str, bytes]
+    """The items of the new etcd, except the cluster ID."""
     silent: Collection[str]
+    """The addresses of the nodes that take no part."""
     with_drive: Collection[str]
+    """The addresses of the nodes that can store a fence."""
+
+    @property
+    def number(self) -> int:
+        """The number of the rebuild."""
+        return int(self.content[RECOVERIES_KEY])
 
 
 class Recovery:
-    """The RPC handlers with which a node exports its mirror and takes part in rebuilding etcd."""
+    """Rebuilds etcd as the founder, takes part in the rebuilds of other nodes, and exports the control store."""
 
     def __init__(
         self,
@@ -171,361 +194,393 @@ class Recovery:
         source: EtcdControlStore,
         peers: Sequence[Peer],
         clock: Clock,
-        seat: Seat,
+        local: LocalEtcd,
     ) -> None:
-        """`source` is the etcd that the mirror follows."""
+        """`home` holds this node's mirror and etcd member, and `source` is the etcd that the mirror follows."""
         self._home = home
         self._source = source
         self._peers = peers
         self._clock = clock
-        self._address, self._node_id = seat.address, seat.node_id
-        self._local_etcd = seat.etcd
-        self._members_count = seat.members_count
-        self._cannot_start = seat.cannot_start
-        self._connect = seat.connect
+        self._local = local
+        self._address = local.address
+        self._claims = RebuildClaims(local.address, peers)
+        self._exports: dict[str, _Export] = {}
+        """The most recent exports by token, the oldest first."""
         self.founders: dict[int, str] = {}
-        """By number: the node that has begun each rebuild in which this process took part."""
-        self._exports: dict[str, tuple[bytes, bool]] = {}
-        self._recovering = asyncio.Lock()
-        self._claimant, self._claimed_at_s = "", 0.0
+        """The founder's address for each rebuild in which this process took part, by the number of the rebuild."""
 
     @property
     def is_claimed(self) -> bool:
-        """Whether some node is rebuilding etcd. A claim ends when its node disconnects."""
-        running = {self._address, *(peer.address for peer in self._peers if peer.is_connected)}
-        return self._claimant in running and monotonic() < self._claimed_at_s + _CLAIM_S
+        """Whether some node is rebuilding etcd."""
+        return self._claims.is_claimed
 
     def register(self, router: Router) -> None:
-        router.register(EXPORT, self._export)
-        router.register(STANDING, lambda _: self._standing())
-        control = self._home.control
-        router.register(BEGIN_ANEW, lambda _: self._leave(control.position.recoveries + 1))
-        router.register(FENCE, self._fence)
-        router.register(CLAIM, self._claim)
-        router.register(JOIN, self._join)
+        self._claims.register(router)
+        router.register(EXPORT, self._export_piece)
+        router.register(RECOVERY_STATE, lambda _: self._local_state())
+        router.register(_OLD_FENCE, self._fence_for_older_release)
+        router.register(_FENCE, self._fence)
+        router.register(_JOIN, lambda _: self._join_new_etcd())
         router.register(RECOVER, lambda lost: self._recover(lost, {}))
         router.register(RECOVER_WITH, lambda request: self._recover(*request))
         router.register(PLAN_REBUILD, self._dry_run)
 
-    # --- RPC handlers
+    # --- what every node does
 
-    async def _export(self, request: RecoveryRequest) -> Piece:
+    async def _export_piece(self, request: RecoveryRequest) -> Piece:
+        """Return one piece of an export. A request without a token starts a new export."""
         token = request.token
-        if token not in self._exports:
-            if token:
-                raise Unavailable("the export has expired: repeat the command")
+        if not token:
             token = os.urandom(8).hex()
-            self._exports[token] = await self._read(is_own=request.is_own)
+            self._exports[token] = await self._export(wants_mirror=request.is_own)
             if len(self._exports) > _EXPORTS_MAX:
-                del self._exports[next(iter(self._exports))]
-        data, is_own = self._exports[token]
-        part = data[request.offset : request.offset + _PIECE_BYTES]
-        return Piece(token, len(data), part, is_own)
+                oldest_token = next(iter(self._exports))
+                del self._exports[oldest_token]
+        elif token not in self._exports:
+            raise Unavailable("the export has expired: repeat the command")
+        export = self._exports[token]
+        data = export.data[request.offset : request.offset + _PIECE_BYTES]
+        return Piece(token=token, size_bytes=len(export.data), data=data, is_own=export.is_mirror)
 
-    async def _read(self, *, is_own: bool) -> tuple[bytes, bool]:
+    async def _export(self, *, wants_mirror: bool) -> _Export:
+        """Encode all items of etcd. Use the mirror instead if the caller wants that, or if etcd is not available."""
         control = self._home.control
-        is_own = is_own or not control.is_following  # etcd may have been rolled back.
-        if not is_own:
+        # An etcd that the mirror does not follow may have been rolled back.
+        is_mirror = wants_mirror or not control.is_following
+        if not is_mirror:
             try:
                 revision, items = await self._source.dump()
             except Unavailable:
-                is_own = True
-        if is_own:
-            revision, items = await control.revision(), await control.list("")
+                is_mirror = True
+        if is_mirror:
+            revision = await control.revision()
+            items = await control.list("")
         if not control.cluster:
             raise InvalidArgument("this node has not joined a cluster yet")
-        return encode_saved(control.cluster, revision, self._clock.now(), items), is_own
+        return _Export(encode_saved(control.cluster, revision, self._clock.now(), items), is_mirror)
 
-    async def _standing(self) -> RecoveryState:
+    async def _local_state(self) -> RecoveryState:
+        """Return the state of this node's mirror and etcd member. Raises `Unavailable` if the member's drive hangs."""
         control = self._home.control
-        files, folder = self._local_etcd, self._home.member_folder
-        has_drive = files is not None and self._home.has_drive
-        awaits_drives = files is not None and await self._home.awaits_drives()
-        has_etcd, generation = False, None
-        if files is not None and folder is not None:
+        member_files = self._local.member_files
+        folder = self._home.member_folder
+        has_drive = member_files is not None and self._home.has_drive
+        awaits_drives = member_files is not None and await self._home.awaits_drives()
+        has_member_data = False
+        member_generation = None
+        if member_files is not None and folder is not None:
             try:
-                has_etcd = await in_folder(folder, files(folder).can_serve)
-                generation = await in_folder(folder, files(folder).generation)
-            except TimeoutError as error:  # Its data may be intact.
+                has_member_data = await in_folder(folder, member_files(folder).can_serve)
+                member_generation = await in_folder(folder, member_files(folder).generation)
+            except TimeoutError as error:  # The data may be intact, so it must not count as lost.
                 raise Unavailable(f"the etcd drive of {self._address} does not respond") from error
             except OSError:
-                has_etcd = False
+                has_member_data = False
         return RecoveryState(
             address=self._address,
             cluster=control.cluster,
             revision=await control.revision(),
-            has_etcd=has_etcd and not self._cannot_start(),
+            has_etcd=has_member_data and not self._local.cannot_start(),
             generation=control.position.generation,
             fence=control.fence,
-            member_generation=generation,
+            member_generation=member_generation,
             has_drive=has_drive,
             awaits_drives=awaits_drives,
         )
 
-    async def _claim(self, request: tuple[str, bool]) -> bool:
-        claimant, is_wanted = request
-        if self.is_claimed and self._claimant != claimant:
-            return False
-        self._claimant, self._claimed_at_s = claimant if is_wanted else "", monotonic()
-        return True
-
     async def _fence(self, request: tuple[str, int, bool]) -> None:
-        founder, recoveries, needs_drive = request
-        if recoveries <= max([self._home.control.fence, *self.founders]):
+        """Leave the old etcd for a founder's rebuild. Raises `Unavailable` unless its number is higher than all earlier ones."""
+        founder, number, needs_drive = request
+        highest_number = max([self._home.control.fence, *self.founders.keys()])
+        if number <= highest_number:
             raise Unavailable("another node has begun to rebuild etcd")
-        self.founders[recoveries] = founder
-        await self._leave(recoveries, needs_drive=needs_drive)
+        self.founders[number] = founder
+        await self._leave_old_etcd(number, needs_drive=needs_drive)
 
-    async def _leave(
-        self, recoveries: int, *, is_founder: bool = False, needs_drive: bool = False
+    async def _fence_for_older_release(self, _request: None) -> None:
+        """Leave the old etcd for a founder that sends no number. Its rebuild is the next one after that of the mirror."""
+        await self._leave_old_etcd(self._home.control.position.recoveries + 1)
+
+    async def _leave_old_etcd(
+        self, number: int, *, is_founder: bool = False, needs_drive: bool = False
     ) -> None:
-        def prepare(folder: Path) -> None:
-            if self._local_etcd is not None and is_founder:
-                self._local_etcd(folder).bootstrap_alone(recoveries)
-            elif self._local_etcd is not None:
-                self._local_etcd(folder).set_aside()
+        """Raise this node's fence to `number`, and set its member's data aside. The founder also prepares the new etcd.
+
+        Raises `Unavailable` if writing fails, or if `needs_drive` is set and no drive has stored the fence.
+        """
+
+        def prepare_member(folder: Path) -> None:
+            if self._local.member_files is None:
+                return
+            files = self._local.member_files(folder)
+            if is_founder:
+                files.bootstrap_alone(number)
+            else:
+                files.set_aside()
 
         try:
-            if not await self._home.fence(recoveries, prepare) and needs_drive:
-                raise Unavailable(f"{self._address} has lost its last drive during the rebuild")
+            is_stored = await self._home.fence(number, prepare_member)
         except OSError as error:
             raise Unavailable(f"{self._address} cannot write to its drive: {error}") from error
+        if needs_drive and not is_stored:
+            raise Unavailable(f"{self._address} has lost its last drive during the rebuild")
 
-    async def _join(self, _request: None) -> None:
+    async def _join_new_etcd(self) -> None:
+        """Connect the mirror to the new etcd, and let the member join it."""
         self._home.control.reconnect()
         self._home.join()
 
-    # --- the called node
+    # --- how the founder starts a rebuild
+
+    async def rebuild(self, reports: Mapping[str, Evidence]) -> None:
+        """Rebuild etcd without an operator, as `decide` has allowed on these reports. Raises `ObjstoreError`.
+
+        Do nothing if the reports no longer hold: another node has begun a rebuild, or a further mirror has become unavailable.
+        """
+        silent = [peer.address for peer in self._peers if peer.address not in reports]
+        blank = [address for address, report in reports.items() if report.mirror.revision == 0]
+        with_drive = [address for address, report in reports.items() if report.member.has_drive]
+        fence = max(report.fence for report in reports.values())
+        async with self._claims.claim_all(silent) as has_claim:
+            if not has_claim:
+                return
+            states, silent_now = await self._collect_states(without=silent)
+            plan = await self._plan_from_newest_mirror(states, silent_now)
+            is_next_rebuild = plan.number == fence + 1
+            has_same_mirrors = set(plan.result.not_heard) <= {*silent, *blank}
+            if is_next_rebuild and has_same_mirrors:
+                await self._carry_out(plan, with_drive, extra_items={})
+
+    async def _recover(self, lost: list[str], extra_items: Mapping[str, bytes]) -> Recovered:
+        """Rebuild etcd for an operator who has given up the `lost` nodes, and add `extra_items` to it.
+
+        Raises `InvalidArgument` before any change, and `Unavailable` if the command must be repeated.
+        """
+        is_automatic = self._home.control.is_rebuilt_if_lost()
+        if self._claims.is_claiming and not is_automatic:
+            raise InvalidArgument("a recovery is already in progress")
+        while True:
+            async with self._claims.claim_all(lost) as has_claim:
+                if has_claim:
+                    plan = await self._plan_for_operator(lost, await self._dump_etcd())
+                    if plan is not None:
+                        return await self._carry_out(plan, plan.with_drive, extra_items)
+                    if is_automatic:  # The nodes have rebuilt etcd since the command's dry run.
+                        return Recovered(source="", items=0, not_heard=())
+                    raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
+            await asyncio.sleep(_CLAIM_POLL_S)
 
     async def _dry_run(self, lost: list[str]) -> Recovered | None:
+        """Return what `_recover` would return, or None if etcd serves the cluster. Waits for a rebuild in progress."""
         await self._await_rebuild()
-        found = await self._dump()
-        if await self._await_rebuild():
-            found = await self._dump()
-        plan = await self._plan(lost, found)
+        etcd_dump = await self._dump_etcd()
+        if await self._await_rebuild():  # One began during the dump, which is therefore outdated.
+            etcd_dump = await self._dump_etcd()
+        plan = await self._plan_for_operator(lost, etcd_dump)
         return None if plan is None else plan.result
 
     async def _await_rebuild(self) -> bool:
         """Wait for a rebuild that some node has begun. Return whether there was one."""
         was_claimed = self.is_claimed
         while self.is_claimed:  # noqa: ASYNC110 - a claim also expires
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_CLAIM_POLL_S)
         return was_claimed
 
-    async def _recover(self, lost: list[str], added: Mapping[str, bytes]) -> Recovered:
-        """Rebuild etcd. Raises `InvalidArgument` before any change, and `Unavailable` if it must be repeated."""
-        is_automatic = self._home.control.is_rebuilt_if_lost()
-        if self._recovering.locked() and not is_automatic:
-            raise InvalidArgument("a recovery is already in progress")
-        while True:
-            async with self._claiming(lost) as is_claimed:
-                if is_claimed:
-                    if (plan := await self._plan(lost, await self._dump())) is not None:
-                        return await self._carry_out(plan, plan.with_drive, added)
-                    if is_automatic:  # The nodes have done it since the command's plan.
-                        return Recovered(source="", items=0, not_heard=())
-                    raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
-            await asyncio.sleep(_LOOK_S)
-
-    async def rebuild(self, reports: Mapping[str, Evidence]) -> None:
-        """Rebuild etcd, unless the evidence for that decision no longer holds. Raises `ObjstoreError`."""
-        silent = [peer.address for peer in self._peers if peer.address not in reports]
-        blank = [at for at, each in reports.items() if not Position.of(each.position).revision]
-        with_drive = [at for at, each in reports.items() if each.member.has_drive]
-        fence = max(each.fence for each in reports.values())
-        async with self._claiming(silent) as is_claimed:
-            if is_claimed:
-                plan = await self._choose(*await self._collect_states(without=silent))
-                is_first = int(plan.content[RECOVERIES_KEY]) == fence + 1
-                if is_first and {*plan.result.not_heard} <= {*silent, *blank}:
-                    await self._carry_out(plan, with_drive, {})
-
-    @asynccontextmanager
-    async def _claiming(self, lost: Collection[str]) -> AsyncIterator[bool]:
-        """Reserve all nodes that are not `lost`, and yield whether that succeeded. The fixed order prevents a livelock."""
-        peers = {p.address: p for p in self._peers if p.is_connected and p.address not in lost}
-
-        async def ask(address: str, *, is_wanted: bool) -> bool:
-            request = self._address, is_wanted
-            if address == self._address:
-                return await self._claim(request)
-            try:
-                return await CLAIM.call(peers[address], request)
-            except ObjstoreError as error:
-                if is_wanted and not is_unknown_method(error):
-                    raise
-            return True
-
-        async def renew() -> None:
-            while True:
-                await asyncio.sleep(_CLAIM_S / 3)
-                await self._claim((self._address, True))
-                await CLAIM.broadcast(peers.values(), (self._address, True), timeout_s=_CLAIM_S / 3)
-
-        async with self._recovering, AsyncExitStack() as stack:
-            is_claimed = True
-            for address in sorted([self._address, *peers]):
-                stack.push_async_callback(ask, address, is_wanted=False)
-                if not (is_claimed := await ask(address, is_wanted=True)):
-                    break
-            else:
-                await stack.enter_async_context(background(renew))
-            yield is_claimed
+    # --- how the founder carries it out
 
     async def _carry_out(
-        self, plan: _Plan, with_drive: Collection[str], added: Mapping[str, bytes]
+        self, plan: _Plan, with_drive: Collection[str], extra_items: Mapping[str, bytes]
     ) -> Recovered:
-        """The old etcd could serve again unless the nodes in `with_drive` store their fence."""
+        """Run steps 2 to 6 of a rebuild. The caller holds the claim.
+
+        The nodes in `with_drive` must store their fence on a drive, because the old etcd could serve again otherwise.
+        """
         _log.warning(
             "control_store_begins_anew", source=plan.result.source, items=plan.result.items
         )
         peers = [peer for peer in self._peers if peer.address not in plan.silent]
-        recoveries = int(plan.content[RECOVERIES_KEY])
+        number = plan.number
+        is_external = self._local.member_files is None
+        if not is_external:
+            await self._fence_all(peers, number, with_drive)
+            plan = await self._plan_again(plan)
+            await self._leave_old_etcd(number, is_founder=True, needs_drive=True)
+        async with self._local.connect() as etcd:
+            content = {**plan.content, **extra_items}
+            await fill_etcd(etcd, self._home, plan.cluster, content, is_external=is_external)
+        await self._join_new_etcd()
+        await _JOIN.broadcast(peers, None)  # A node that misses this finds the new etcd later.
+        await self._home.control.reach(Position(recoveries=number))
+        return plan.result
 
-        def request(address: str) -> tuple[str, int, bool]:
-            return self._address, recoveries, address in with_drive
+    async def _fence_all(
+        self, peers: Sequence[Peer], number: int, with_drive: Collection[str]
+    ) -> None:
+        """Raise the fence of this node and of all `peers` to `number`. If any of them fails, raise after all have finished."""
 
-        async def fence(peer: Peer) -> None:
+        def request_for(address: str) -> tuple[str, int, bool]:
+            needs_drive = address in with_drive
+            return self._address, number, needs_drive
+
+        async def fence_peer(peer: Peer) -> None:
             try:
-                await FENCE.call(peer, request(peer.address))
+                await _FENCE.call(peer, request_for(peer.address))
             except Unavailable as error:
                 if not is_unknown_method(error):
                     raise
-                await BEGIN_ANEW.call(peer, None)
+                await _OLD_FENCE.call(peer, None)
 
-        if self._local_etcd is not None:
-            own = self._fence(request(self._address))
-            await gather([own, *map(fence, peers)], cancel_on_error=False)
-            # A change may have been acknowledged since the plan was made.
-            final = await self._choose(*await self._collect_states(plan.silent), recoveries)
-            if not {*final.result.not_heard} <= {*plan.result.not_heard}:
-                raise Unavailable("a node has stopped responding during the rebuild")
-            plan = final
-            await self._leave(recoveries, is_founder=True, needs_drive=True)
-        async with self._connect() as etcd:
-            await self._fill(etcd, plan.cluster, {**plan.content, **added})
-        await self._join(None)
-        await JOIN.broadcast(peers, None)  # A node that misses this finds the new etcd later.
-        await self._home.control.reach(Position(recoveries))
-        return plan.result
+        local_call = self._fence(request_for(self._address))
+        peer_calls = [fence_peer(peer) for peer in peers]
+        await gather([local_call, *peer_calls], cancel_on_error=False)
 
-    async def _plan(self, lost: Collection[str], found: ControlDump | None) -> _Plan | None:
-        """Plan an operator's rebuild. Return None if etcd, whose content is `found`, serves the cluster."""
-        if found and found.cluster and self._local_etcd is None:
+    # --- planning
+
+    async def _plan_again(self, plan: _Plan) -> _Plan:
+        """Repeat a plan after the fences have stopped all mirrors, because a change may have been acknowledged before that.
+
+        Raises `Unavailable` if a mirror that the first plan has considered is no longer available.
+        """
+        states, silent = await self._collect_states(without=plan.silent)
+        final_plan = await self._plan_from_newest_mirror(states, silent, plan.number)
+        if not set(final_plan.result.not_heard) <= set(plan.result.not_heard):
+            raise Unavailable("a node has stopped responding during the rebuild")
+        return final_plan
+
+    async def _plan_for_operator(
+        self, lost: Collection[str], etcd_dump: ControlDump | None
+    ) -> _Plan | None:
+        """Plan a rebuild without the `lost` nodes. Return None if etcd serves the cluster, and so needs none.
+
+        `etcd_dump` is None if etcd does not respond. Raises `InvalidArgument` if the rebuild is not allowed.
+        """
+        is_external = self._local.member_files is None
+        if etcd_dump is not None and etcd_dump.cluster and is_external:
             return None
         states, silent = await self._collect_states()
-        fence = max(each.fence for each in states)
-        if found and found.cluster and found.recoveries >= fence:
-            return None
-        if found and found.items and not (found.cluster or found.recoveries):
-            raise InvalidArgument(
-                f"etcd has {len(found.items)} unrelated items under the cluster's prefix, such as {min(found.items)}: "
-                "remove them, or give the cluster its own prefix in --control"
-            )
-        if self._local_etcd is not None and self._home.member_folder is None:
+        fence = max(state.fence for state in states)
+        if etcd_dump is not None:
+            if etcd_dump.cluster and etcd_dump.recoveries >= fence:
+                return None
+            _require_no_unrelated_items(etcd_dump)
+        if not is_external and self._home.member_folder is None:
             raise InvalidArgument(
                 "this node has no working drive for etcd: run the command on another node"
             )
-        if found or all(each.generation[0] < fence for each in states):
-            # A rebuild was interrupted, so the members' data is of no use.
-            states = [msgspec.structs.replace(each, has_etcd=False) for each in states]
-        # Members that cannot serve let this request time out, and their number does not matter then.
-        count = await self._members_count() if any(each.has_etcd for each in states) else 0
-        judge(states, silent, lost, members_count=count)
-        plan = await self._choose(states, silent)
-        if plan.result.not_heard or plan.result.backup_at or self._has_absent_node(plan.content):
-            # The drives that are given up may know of later rebuilds, and may return. The time in ms exceeds their numbers.
+
+        # After an interrupted rebuild, etcd responds without serving the cluster, or no mirror has reached the fence.
+        # The members' data is then of no use.
+        if etcd_dump is not None or all(state.generation[0] < fence for state in states):
+            states = [msgspec.structs.replace(state, has_etcd=False) for state in states]
+        # If no member can serve, the request for their number would time out, and the number does not matter.
+        members_count = 0
+        if any(state.has_etcd for state in states):
+            members_count = await self._local.members_count()
+        check_operator_rebuild(states, silent, lost, members_count=members_count)
+
+        plan = await self._plan_from_newest_mirror(states, silent)
+        if self._gives_up_drives(plan):
+            # Those drives may know of later rebuilds, and may return. The time in ms exceeds their numbers.
             number = max(fence + 1, self._clock.now())
             return plan._replace(content=recovered_content(plan.content, number))
         return plan
 
-    def _has_absent_node(self, content: Mapping[str, bytes]) -> bool:
-        """A node that runs on other drives has another ID, and its mirror says nothing about the recorded node."""
-        present = {self._node_id, *(peer.node_id for peer in self._peers)}
-        records = (decode_node(Item(k, v, 0)) for k, v in content.items() if k.startswith(NODES))
-        return any(each.is_data_node and each.node_id not in present for each in records)
+    def _gives_up_drives(self, plan: _Plan) -> bool:
+        """Return whether a plan does without the mirror on some node's original drives."""
+        if plan.result.not_heard or plan.result.backup_at:
+            return True
+        # A node that runs on other drives has another ID, and its mirror says nothing about the recorded node.
+        running_ids = {self._local.node_id, *(peer.node_id for peer in self._peers)}
+        for key, value in plan.content.items():
+            if key.startswith(NODES):
+                record = decode_node(Item(key, value, 0))
+                if record.is_data_node and record.node_id not in running_ids:
+                    return True
+        return False
 
-    async def _choose(
-        self, states: Sequence[RecoveryState], silent: Collection[str], recoveries: int = 0
+    async def _plan_from_newest_mirror(
+        self, states: Sequence[RecoveryState], silent: Collection[str], number: int | None = None
     ) -> _Plan:
-        source, saved = await self._fetch_newest(states)
-        content = recovered_content(saved.content, recoveries or 1 + max(s.fence for s in states))
-        blank = [each.address for each in states if not each.cluster]
+        """Download the newest mirror, and plan a rebuild from it. By default, its number follows the highest fence."""
+        source, saved = await self._fetch_newest_mirror(states)
+        if number is None:
+            number = max(state.fence for state in states) + 1
+        content = recovered_content(saved.content, number)
+        blank = [state.address for state in states if not state.cluster]
         result = Recovered(
             source=source,
             items=len(content),
             not_heard=tuple(sorted([*silent, *blank])),
             backup_at=int(saved.content.get(RESTORED_KEY, b"0")),
         )
-        with_drive = [each.address for each in states if each.has_drive]
-        return _Plan(result, saved.cluster, content, silent, with_drive)
+        return _Plan(
+            result=result,
+            cluster=saved.cluster,
+            content=content,
+            silent=silent,
+            with_drive=[state.address for state in states if state.has_drive],
+        )
 
-    async def _dump(self) -> ControlDump | None:
+    async def _dump_etcd(self) -> ControlDump | None:
+        """Return all items of etcd, or None if it does not serve."""
         with suppress(Unavailable):
-            return ControlDump.of(*await self._source.dump())
+            revision, items = await self._source.dump()
+            return ControlDump.of(revision, items)
         return None
 
     async def _collect_states(
         self, without: Collection[str] = ()
     ) -> tuple[list[RecoveryState], set[str]]:
-        """Return the states of the nodes that respond, and the addresses of the others."""
-        asked = [peer for peer in self._peers if peer.address not in without]
-        responses, errors = await STANDING.broadcast(asked, None)
-        states = [await self._standing()]
+        """Return the states of this node and of the peers that respond, and the addresses of the other peers.
+
+        The peers in `without` are not called, and count as silent.
+        """
+        called = [peer for peer in self._peers if peer.address not in without]
+        responses, errors = await RECOVERY_STATE.broadcast(called, None)
+        local_state = await self._local_state()
+        states = [local_state]
         for peer, state in responses.items():
             # Older releases report the generation in their heartbeats, and the first release does not report it.
-            generation = state.generation or peer.control_position[:2] or states[0].generation
+            generation = state.generation or peer.control_position[:2] or local_state.generation
             states.append(msgspec.structs.replace(state, generation=generation))
-        return states, {*without, *(peer.address for peer in errors)}
+        failed = [peer.address for peer in errors]
+        return states, {*without, *failed}
 
-    async def _fetch_newest(self, states: Sequence[RecoveryState]) -> tuple[str, SavedControl]:
-        """Return a node and its mirror. One that missed a rebuild may have a higher revision, so the generation ranks first."""
-        ranks = {one.address: (bool(one.cluster), one.generation, one.revision) for one in states}
-        newest = [address for address, rank in ranks.items() if rank == max(ranks.values())]
+    async def _fetch_newest_mirror(
+        self, states: Sequence[RecoveryState]
+    ) -> tuple[str, SavedControl]:
+        """Return the address of a node with the newest mirror, and that mirror. Raises `InvalidArgument` if it is damaged.
+
+        A node that has missed a rebuild may have a higher revision, so the generation ranks before the revision.
+        """
+        ranks = {
+            state.address: (bool(state.cluster), state.generation, state.revision)
+            for state in states
+        }
+        best_rank = max(ranks.values())
+        newest = [address for address, rank in ranks.items() if rank == best_rank]
         for address in newest:
             with suppress(CorruptRecord):
-                return address, await self._fetch(address)
+                return address, await self._fetch_mirror(address)
         raise InvalidArgument(
             f"the mirror of etcd on {' and '.join(newest)} is damaged, and no other node has its last changes. To give those up, "
             "stop that node, move cluster/control.sqlite* out of its directories, start it, and run `cluster recover`"
         )
 
-    async def _fetch(self, address: str) -> SavedControl:
+    async def _fetch_mirror(self, address: str) -> SavedControl:
+        """Return the mirror of the node at `address`, which may be this node. Raises `CorruptRecord` if it is damaged."""
         if address == self._address:
-            return decode_saved((await self._read(is_own=True))[0])
+            export = await self._export(wants_mirror=True)
+            return decode_saved(export.data)
         peer = next(peer for peer in self._peers if peer.address == address)
-        return decode_saved((await fetch_saved(peer, is_own=True))[0])
+        data, _ = await fetch_saved(peer, is_own=True)
+        return decode_saved(data)
 
-    async def _fill(
-        self, etcd: EtcdControlStore, cluster: str, content: Mapping[str, bytes]
-    ) -> None:
-        """Write all items to the new etcd, the cluster ID last. No write can change an etcd that is in use."""
-        control, folder = self._home.control, self._home.member_folder
 
-        async def put(key: str, value: bytes) -> None:
-            end_s, recoveries = monotonic() + _FOUNDING_S, int(content[RECOVERIES_KEY])
-            while control.fence <= recoveries and self._home.member_folder == folder:
-                with suppress(Unavailable):
-                    await etcd.put(key, value, while_held=Precondition(CLUSTER_KEY, 0))
-                    return
-                if monotonic() >= end_s:
-                    raise Unavailable("the new etcd has no majority yet")
-                await asyncio.sleep(_LOOK_S)
-            raise Unavailable("the rebuild was interrupted by a failed drive or by another node")
-
-        first, *items = content.items()
-        await put(*first)
-        if self._local_etcd is None:
-            # An interrupted rebuild may have added items for nodes that have returned since.
-            for item in (await etcd.dump())[1]:
-                if item.key.startswith((EXPELLED, PENDING_KEY)):
-                    await etcd.remove(item.key, while_held=Precondition(CLUSTER_KEY, 0))
-        for start in range(0, len(items), _AT_ONCE):
-            await gather(put(*item) for item in items[start : start + _AT_ONCE])
-        await put(CLUSTER_KEY, cluster.encode("ascii"))
-        name = await etcd.get(CLUSTER_KEY)
-        if name is None or name.value.decode() != cluster:
-            raise Unavailable(
-                "a node with empty directories has created another cluster in the meantime. Stop all nodes, move "
-                "cluster/etcd out of their directories, and start only the nodes that have data"
-            )
+def _require_no_unrelated_items(etcd_dump: ControlDump) -> None:
+    """Raise `InvalidArgument` if etcd has items that neither a cluster nor an interrupted rebuild has written."""
+    if etcd_dump.items and not etcd_dump.cluster and not etcd_dump.recoveries:
+        raise InvalidArgument(
+            f"etcd has {len(etcd_dump.items)} unrelated items under the cluster's prefix, such as {min(etcd_dump.items)}: "
+            "remove them, or give the cluster its own prefix in --control"
+        )

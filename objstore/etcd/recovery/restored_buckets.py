@@ -21,7 +21,7 @@ __all__ = ["RestoredBuckets"]
 
 
 class RestoredBuckets(Job):
-    """Empties `names`, which the repair of etcd fills. Partitions that know the bucket keep their contents."""
+    """Reopens each bucket in `names`, and removes it from that set. `ControlRepair` adds the names."""
 
     name = "restored-buckets"
     scope = Scope.NODE
@@ -37,6 +37,10 @@ class RestoredBuckets(Job):
         self._ids = Ids(os.urandom)
 
     async def work(self) -> JobState:
+        """Open each restored bucket in all of its catalog partitions, and send them its settings again.
+
+        A partition that still knows the bucket keeps its contents.
+        """
         for name in sorted(self._names):
             registry = BucketRegistry(self._control, self._catalog, self._ids)
             bucket = await registry.find(name)

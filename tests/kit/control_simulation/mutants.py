@@ -9,7 +9,9 @@ from typing import Any, Final, NamedTuple
 
 __all__ = ["MUTANTS", "mutate"]
 
-_CONTROL: Final = "objstore.etcd."
+_ETCD: Final = "objstore.etcd."
+_MIRROR: Final = _ETCD + "mirror."
+_RECOVERY: Final = _ETCD + "recovery."
 _PROGRESS: Final = "objstore.node_management.changes.progress.ChangeProgress."
 _REQUIRE_SAFE: Final = "objstore.replication.publishing.require_safe"
 _LIFE: Final = "tests.kit.control_simulation.life"
@@ -45,42 +47,45 @@ _IDLE_NODES_COUNT: Final = Edit(
 
 
 MUTANTS: Final = {
-    "empty-node-is-a-witness": Mutant(
-        _CONTROL + "rebuild_rules.decide",
+    "empty-node-is-not-waited-for": Mutant(
+        _RECOVERY + "rebuild_rules.decide",
         "    is_lost =",
         "    needed -= reports.keys() - present.keys()\n    is_lost =",
         seed=135,
     ),
     "second-outage-is-settled-at-once": Mutant(
-        _CONTROL + "auto_rebuild.AutoRebuild.settle",
-        "_Settled({})",
-        "self._settled._replace(heartbeats=watch.heartbeats)",
+        _RECOVERY + "auto_rebuild.AutoRebuild.settle",
+        "_Settlement({})",
+        "self._settlement._replace(heartbeats=self._peers.watch.heartbeats)",
         seed=7,
     ),
     "settled-without-reaching-the-revision": Mutant(
-        _CONTROL + "auto_rebuild.AutoRebuild.settle", "(revision=revision)", "()", seed=7
+        _RECOVERY + "auto_rebuild.AutoRebuild._settle_nodes", "(revision=revision)", "()", seed=7
     ),
     "offline-node-need-not-be-settled": Mutant(
-        _CONTROL + "rebuild_rules._missing_mirrors", "node.node_id not in settled", "False", seed=7
+        _RECOVERY + "rebuild_rules._needed_for_settlement",
+        "node.node_id not in settled_ids",
+        "False",
+        seed=7,
     ),
     "change-needs-no-confirmation": Mutant(
-        _CONTROL + "serving_leases.ServingLeases.propagate",
+        _MIRROR + "serving_leases.ServingLeases.propagate",
         "raise public_error(UNCONFIRMED)",
         "pass",
         seed=89,
     ),
     "change-does-not-wait-for-leases": Mutant(
-        _CONTROL + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=3
+        _MIRROR + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=3
     ),
     "fence-is-forgotten-at-a-restart": Mutant(
-        _CONTROL + "location.ControlLocation.fence",
+        _MIRROR + "location.ControlLocation.fence",
         "return max",
         "return 0 * max",
         seed=212,
         violation="no service",
     ),
     "fence-need-not-be-stored": Mutant(
-        _CONTROL + "rebuild.Recovery._fence",
+        _RECOVERY + "rebuild.Recovery._fence",
         "=needs_drive",
         "=False",
         seed=11,
@@ -88,7 +93,7 @@ MUTANTS: Final = {
         module="tests.sim.last_drive",
     ),
     "operator-overrules-failed-drives": Mutant(
-        _CONTROL + "rebuild_rules.judge",
+        _RECOVERY + "rebuild_rules.check_operator_rebuild",
         "_require_fences(states)",
         "pass",
         seed=2,
@@ -96,7 +101,7 @@ MUTANTS: Final = {
         module="tests.sim.failed_drives",
     ),
     "given-up-volumes-outrank-the-operator": Mutant(
-        _CONTROL + "rebuild.Recovery._plan",
+        _RECOVERY + "rebuild.Recovery._plan_for_operator",
         "self._clock.now()",
         "0",
         seed=9,
@@ -104,7 +109,7 @@ MUTANTS: Final = {
         module="tests.sim.given_up_volumes",
     ),
     "temporary-mirror-is-durable": Mutant(
-        _CONTROL + "durable_writes.DurableWrites.confirm",
+        _MIRROR + "durable_writes.DurableWrites.confirm",
         "self._home.is_mirror_on_drive",
         "True",
         seed=1,
@@ -117,7 +122,7 @@ MUTANTS: Final = {
         seed=3,
     ),
     "status-ignores-the-evidence": Mutant(
-        _CONTROL + "auto_rebuild.AutoRebuild.is_possible",
+        _RECOVERY + "auto_rebuild.AutoRebuild.is_possible",
         "return not",
         "return True or",
         seed=31,
@@ -125,7 +130,7 @@ MUTANTS: Final = {
     ),
     # Release 0.5.0 rewrote the objects of a converted store as a single copy on the second node.
     "converted-node-is-held-as-new": Mutant(
-        _CONTROL + "admission.Admission.begin",
+        _ETCD + "admission.Admission.begin",
         "await holds_data(self._control, self._node)",
         "False",
         seed=0,
@@ -137,7 +142,7 @@ MUTANTS: Final = {
                 "await holds_data(control, node)",
                 "False",
             ),
-            Edit(_CONTROL + "etcd_node.EtcdNode.await_admission", "await self.admit()", "pass"),
+            Edit(_ETCD + "node_role.EtcdNode.await_admission", "await self.admit()", "pass"),
             _IDLE_NODES_COUNT,
             Edit(_REQUIRE_SAFE, "not is_weaker(new, old)", "True"),
         ),
@@ -158,7 +163,7 @@ MUTANTS: Final = {
         module=_LIFE,
     ),
     "admission-ignores-absent-initial-nodes": Mutant(
-        _CONTROL + "etcd_node.EtcdNode._have_all_registered",
+        _ETCD + "node_role.EtcdNode._have_all_registered",
         "*roster.founders, ",
         "",
         seed=7,

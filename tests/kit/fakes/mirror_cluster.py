@@ -14,7 +14,7 @@ from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import CLUSTER_KEY, Change
 from objstore.cluster.nodes import STORAGE, NodeRecord
 from objstore.cluster.peers.peer import BEAT, Beat
-from objstore.etcd.cluster_control import ControlHealth
+from objstore.etcd.control_health import ControlHealth
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.etcd.mirror.serving_leases import ServingLeases
 from objstore.etcd.mirror.sync import PeerSync

@@ -22,7 +22,7 @@ from objstore.etcd.client.membership import list_members, quorum_read
 from objstore.etcd.client.messages import MemberInfo
 from objstore.etcd.initial_members import NodeAddress
 from objstore.etcd.member.version_check import minor_of, running_versions
-from objstore.etcd.node_role import PART
+from objstore.etcd.node_role import MEMBER_REPORT
 from objstore.etcd.removal import node_address
 from objstore.health.diagnosis import PROBLEMS
 from objstore.model.errors import Unavailable
@@ -112,7 +112,7 @@ class EtcdCluster(MixedCluster):
             return _Failure(error)
 
     def has_serving_member(self, node: int) -> bool:
-        report = self.call(node, PART)
+        report = self.call(node, MEMBER_REPORT)
         return bool(report and report.is_serving)
 
     def problems(self, node: int) -> str:

@@ -45,7 +45,7 @@ class _Known:
 
     def __init__(self, node: NodeAddress, nodes: Sequence[NodeAddress], cluster: EtcdNodes) -> None:
         self._node, self._nodes, self._removed = node, nodes, cluster.removed
-        self.parts = cluster.parts
+        self.member_reports = cluster.member_reports
 
     async def is_eligible(self) -> bool:
         return self._node not in self._removed
@@ -124,8 +124,8 @@ class EtcdNodes:
             nodes or self.nodes,
             node,
             program=EtcdProgram(self.program.path, self.program.version, *_BRISK),
-            proof=MemberCredentials(*etcd_pem_files([self._secret], [_HOST]), self._tls),
-            knowledge=_Known(node, nodes or self.nodes, self),
+            credentials=MemberCredentials(*etcd_pem_files([self._secret], [_HOST]), self._tls),
+            cluster=_Known(node, nodes or self.nodes, self),
             ports=self._ports.setdefault(node, MemberPorts(node)),
         )
         task = asyncio.get_running_loop().create_task(member.run())
@@ -163,7 +163,7 @@ class EtcdNodes:
         mark.parent.mkdir()
         mark.write_text(initial_cluster_option(self.nodes))
 
-    async def parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, MemberReport]:
+    async def member_reports(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, MemberReport]:
         """Return the reports of the nodes that run."""
         members = {node: self._running[node][0] for node in nodes if node in self._running}
-        return {node: await member.part() for node, member in members.items()}
+        return {node: await member.report() for node, member in members.items()}

@@ -1,4 +1,4 @@
-"""A node's etcd seat and endpoints follow the node records and etcd's member list."""
+"""A node's etcd member and endpoints follow the node records and etcd's member list."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Subject:
         self.node = EtcdNode(setup, self.peers, control, lambda _member: home)
         self.node._is_stopped = False
         report = MemberReport(MemberState.BLANK, "", is_serving=False, version="3.5.16")
-        self.node._member = SimpleNamespace(part=lambda: asyncio.sleep(0, report))
+        self.node._member = SimpleNamespace(report=lambda: asyncio.sleep(0, report))
         monkeypatch.setattr("objstore.etcd.node_role.member_nodes", self._member_nodes)
         self.hanging = ""
         monkeypatch.setattr("objstore.etcd.node_role.running_versions", self._responding)
@@ -84,7 +84,7 @@ class Subject:
         return []
 
 
-def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypatch) -> None:
+def test_a_new_member_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypatch) -> None:
     async def scenario():
         subject = Subject(tmp_path, monkeypatch, founders=("b:9002", "c:9002", "a:9002"))
         target_size = subject.node.target_size
@@ -147,7 +147,7 @@ def test_a_member_that_hangs_is_missing_and_a_problem(tmp_path, monkeypatch) -> 
 def test_the_client_follows_the_nodes_and_keeps_its_preference(tmp_path, monkeypatch) -> None:
     subject = Subject(tmp_path, monkeypatch)
     subject.record("abc", gateways="g")
-    servers = ServerPool(subject.node.etcd, exchange=None)
+    servers = ServerPool(subject.node.client_settings, exchange=None)
 
     def hosts():
         return "".join(endpoint.host for endpoint in servers.by_preference())

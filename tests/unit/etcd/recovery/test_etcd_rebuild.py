@@ -95,7 +95,7 @@ def test_a_node_that_is_out_is_needed_if_it_has_just_run(nodes, needed):
     assert decide(reports, view("abc")).needed == needed
 
 
-def test_witnesses_that_have_restarted_cannot_rule_out_that_a_node_which_is_out_has_run():
+def test_data_nodes_that_have_restarted_cannot_rule_out_that_a_node_which_is_out_has_run():
     assert decide(evidence("--D?", out="d"), view("abc")).needed == ["d"]
 
 
@@ -115,14 +115,14 @@ def test_a_stale_node_waits_for_the_nodes_on_empty_volumes():
     assert decide(evidence("e-D", "a"), view(None)) == (True, [], "b")
 
 
-def test_a_node_that_is_out_is_no_witness_but_may_be_a_voter():
+def test_a_node_that_is_out_does_not_count_for_the_majority_but_may_be_a_voter():
     assert decide(evidence("?-D", "a", out="b"), view("abc")).needed == ["a"]
     assert decide(evidence("??--", "ab", out="ab"), view(None)).needed == ["a", "b"]
     assert decide(evidence("?---", "a", out="a"), view(None)).needed == ["a"]
     assert decide(evidence("?--D", "a", out="a"), view(None)).founder == "b"
 
 
-def test_a_node_is_not_settled_if_a_witness_has_heard_from_it_since():
+def test_a_node_is_not_settled_if_a_data_node_has_heard_from_it_since():
     reports = evidence("?-D", "a")
     reports["c"] = replace(reports["c"], settled=(), unsettled=("a",))
     assert decide(reports, view("abc")).needed == ["a"]

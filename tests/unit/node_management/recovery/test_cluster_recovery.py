@@ -29,7 +29,7 @@ from objstore.cluster.nodes import (
 from objstore.cluster.rings import DATA_RINGS, ring_key
 from objstore.drive_management.directories import DataDirectory
 from objstore.etcd.mirror.messages import Position
-from objstore.etcd.recovery.rebuild import RECOVER, STANDING, Recovered, Recovery, Seat
+from objstore.etcd.recovery.rebuild import RECOVER, RECOVERY_STATE, LocalEtcd, Recovered, Recovery
 from objstore.etcd.recovery.rebuild_rules import RecoveryState
 from objstore.health.voter_survey import led_in
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -78,9 +78,11 @@ def label(directory, node):
 
 def serve_recovery(group, node):
     peers, clock = list(node.links.values()), SystemClock()
-    seat = Seat(node.name, None, lambda: asyncio.sleep(0, 3), lambda: nullcontext(group.etcd))
+    local_etcd = LocalEtcd(
+        node.name, None, lambda: asyncio.sleep(0, 3), lambda: nullcontext(group.etcd), lambda: False
+    )
     home = SimpleNamespace(control=node.control, member_folder=None, join=lambda: None)
-    Recovery(home, group.etcd, peers, clock, seat).register(node.router)
+    Recovery(home, group.etcd, peers, clock, local_etcd).register(node.router)
     label(home := group.directory / node.name, node)
     listed = [DataDirectory(home, node.replica, drive=object())]
     sites = SimpleNamespace(clock=clock, listed=listed)
@@ -230,7 +232,7 @@ def start_replacement(monkeypatch, link):
     router = Router()
     survey = NodeSurvey(link.address, f"new-{link.address}", {})
     router.register(cluster_recovery.SURVEY, lambda _: asyncio.sleep(0, survey))
-    router.register(STANDING, lambda _: asyncio.sleep(0, RecoveryState(address=link.address)))
+    router.register(RECOVERY_STATE, lambda _: asyncio.sleep(0, RecoveryState(address=link.address)))
     monkeypatch.setattr(link, "_router", lambda: router)
     monkeypatch.setattr(link, "control_position", (), raising=False)
 

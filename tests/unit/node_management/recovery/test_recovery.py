@@ -15,10 +15,10 @@ from objstore.etcd.mirror.messages import Position
 from objstore.etcd.recovery.rebuild import (
     PLAN_REBUILD,
     RECOVER,
+    LocalEtcd,
     Recovery,
-    Seat,
 )
-from objstore.etcd.recovery.rebuild_rules import RecoveryState, judge
+from objstore.etcd.recovery.rebuild_rules import RecoveryState, check_operator_rebuild
 from objstore.model.errors import CorruptRecord, InvalidArgument
 from objstore.operating_system.clock import SystemClock
 from tests.kit.fakes.memory_etcd import MemoryEtcd
@@ -43,15 +43,17 @@ def standing(number, revision, **about):
 def test_nothing_is_given_up_that_can_be_had(told, silent, lost, why):
     """A second control store beside the old one, or an old copy in the place of a new one, would lose what clients were told."""
     with pytest.raises(InvalidArgument, match=why):
-        judge(told, silent, lost, members_count=3)
+        check_operator_rebuild(told, silent, lost, members_count=3)
 
 
 def test_nodes_without_drives_stop_a_rebuild_only_if_they_may_be_most_voters():
     failed = standing(1, 7, awaits_drives=True, fence=1)
-    judge([failed, standing(2, 7, has_etcd=True, member_generation=1)], [], [], members_count=3)
+    check_operator_rebuild(
+        [failed, standing(2, 7, has_etcd=True, member_generation=1)], [], [], members_count=3
+    )
     for other in (standing(2, 7), standing(2, 7, has_etcd=True, member_generation=0)):
         with pytest.raises(InvalidArgument, match=r"no drive of n1 works.* --without n1"):
-            judge([failed, other], [], [], members_count=3)
+            check_operator_rebuild([failed, other], [], [], members_count=3)
 
 
 def node(address, etcd, revision, peers=(), recoveries=0, more=()):
@@ -75,10 +77,15 @@ def node(address, etcd, revision, peers=(), recoveries=0, more=()):
         list=list_items,
     )
     home = SimpleNamespace(control=mirror, join=lambda: None, member_folder=None)
-    seat = Seat(
-        address, None, lambda: asyncio.sleep(0, 3), lambda: nullcontext(etcd), bool, address
+    local_etcd = LocalEtcd(
+        address,
+        None,
+        lambda: asyncio.sleep(0, 3),
+        lambda: nullcontext(etcd),
+        lambda: False,
+        address,
     )
-    recovery = Recovery(home, etcd, peers, SystemClock(), seat)
+    recovery = Recovery(home, etcd, peers, SystemClock(), local_etcd)
     client = RouterClient(router_with(recovery.register), address)
     client.is_connected = True
     client.control_position = mirror.position
