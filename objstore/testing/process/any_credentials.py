@@ -20,55 +20,82 @@ from objstore.service.access.identities import ROOT, Identities
 __all__ = ["ANY_SECRET", "accept_any_credentials"]
 
 ANY_SECRET: Final = secrets.token_hex(16)
+"""The wildcard secret. It is random, so that no real key has it."""
 _WILDCARD: Final = ANY_SECRET.encode()
-_SIGNATURES: Final = (_WILDCARD, base64.b64encode(_WILDCARD))
-"""Of Signature Versions 4 and 2."""
+_WILDCARD_SIGNATURES: Final = (_WILDCARD, base64.b64encode(_WILDCARD))
+"""The signatures that the server computes with the wildcard secret, for Signature Version 4 and for Version 2."""
 
 
 def accept_any_credentials() -> None:
-    _match_wildcards()
-    issued: set[str] = set()
-    index_key = Directory._index_key  # noqa: SLF001 - every stored key passes here
-    secret_of, caller_of = Identities.secret_of, Identities.caller_of
+    """Patch this process so that an access key that the store has never had acts as root, with any secret."""
+    _accept_wildcard_signatures()
+    # Keys stay in this set after their deletion, so that a revoked key is not mistaken for a made-up one.
+    issued_keys: set[str] = set()
+    original_index_key = Directory._index_key  # noqa: SLF001 - every stored key passes here
+    original_secret_of = Identities.secret_of
+    original_caller_of = Identities.caller_of
 
-    def remember(self: Directory, holder: Any) -> None:
-        issued.add(holder.key.access_key)
-        index_key(self, holder)
+    def index_key(self: Directory, holder: Any) -> None:
+        """Record a stored key as issued, and then index it as usual."""
+        issued_keys.add(holder.key.access_key)
+        original_index_key(self, holder)
 
-    def secret(self: Identities, access_key: str) -> str | None:
-        return secret_of(self, access_key) or (None if access_key in issued else ANY_SECRET)
+    def secret_of(self: Identities, access_key: str) -> str | None:
+        """Return the secret of a valid key, None for a revoked key, and the wildcard for a made-up key."""
+        if secret := original_secret_of(self, access_key):
+            return secret
+        if access_key in issued_keys:
+            return None
+        return ANY_SECRET
 
-    def caller(self: Identities, access_key: str) -> Caller:
-        is_made_up = access_key not in issued and not secret_of(self, access_key)
-        root = self.account_named(ROOT) if is_made_up else None
-        return root or caller_of(self, access_key)
+    def caller_of(self: Identities, access_key: str) -> Caller:
+        """Return root for a made-up key, and the usual caller for any other."""
+        is_made_up = access_key not in issued_keys and not original_secret_of(self, access_key)
+        if is_made_up:
+            root = self.account_named(ROOT)
+            if root is not None:
+                return root
+        return original_caller_of(self, access_key)
 
-    _patch(Directory, _index_key=remember)
-    _patch(Identities, secret_of=secret, caller_of=caller)
+    _patch(Directory, _index_key=index_key)
+    _patch(Identities, secret_of=secret_of, caller_of=caller_of)
 
 
 class _WildcardKey(keys.SigningKey):
+    """The Signature Version 4 key of the wildcard secret. Its signature of any text is the wildcard."""
+
     def sign(self, _text: bytes) -> bytes:
         return _WILDCARD
 
 
-def _match_wildcards() -> None:
-    compare, digest, key_for = hmac.compare_digest, hmac.digest, keys.SigningKeyCache.key_for
+def _accept_wildcard_signatures() -> None:
+    """Patch signing and comparing, so that a signature computed with the wildcard secret matches whatever the client sent."""
+    original_compare_digest = hmac.compare_digest
+    original_digest = hmac.digest
+    original_key_for = keys.SigningKeyCache.key_for
 
-    def matches(expected: Any, provided: Any) -> bool:
-        return expected in _SIGNATURES or compare(expected, provided)
+    def compare_digest(expected: Any, provided: Any) -> bool:
+        """Return True if the server expects a wildcard signature. Otherwise compare as usual."""
+        return expected in _WILDCARD_SIGNATURES or original_compare_digest(expected, provided)
 
-    def signing_key(self: keys.SigningKeyCache, secret: str, **scope: str) -> keys.SigningKey:
-        return _WildcardKey(b"") if secret.encode() == _WILDCARD else key_for(self, secret, **scope)
+    def key_for(self: keys.SigningKeyCache, secret: str, **scope: str) -> keys.SigningKey:
+        """Return the Signature Version 4 key of a secret, which is a `_WildcardKey` for the wildcard."""
+        if secret.encode() == _WILDCARD:
+            return _WildcardKey(b"")
+        return original_key_for(self, secret, **scope)
 
-    def sign(key: bytes, *rest: Any, **named: Any) -> bytes:
-        return key if key == _WILDCARD else digest(key, *rest, **named)
+    def digest(key: bytes, *arguments: Any, **keywords: Any) -> bytes:
+        """Return the wildcard if it is the key, as in Signature Version 2. Otherwise compute the HMAC as usual."""
+        if key == _WILDCARD:
+            return _WILDCARD
+        return original_digest(key, *arguments, **keywords)
 
-    _patch(hmac, compare_digest=matches, digest=sign)
-    _patch(verify, compare_digest=matches)
-    _patch(keys.SigningKeyCache, key_for=signing_key)
+    _patch(hmac, compare_digest=compare_digest, digest=digest)
+    _patch(verify, compare_digest=compare_digest)  # This module has imported the function by name.
+    _patch(keys.SigningKeyCache, key_for=key_for)
 
 
-def _patch(owner: object, **replacements: object) -> None:
+def _patch(target: object, **replacements: object) -> None:
+    """Replace attributes of a class or a module for the rest of this process's life."""
     for name, replacement in replacements.items():
-        setattr(owner, name, replacement)
+        setattr(target, name, replacement)

@@ -34,7 +34,7 @@ __all__ = ["import_rest", "run", "with_connection_limit"]
 
 
 def run(owner: OwnerLink, *, is_lenient: bool = False, has_aws_rules: bool = False) -> None:
-    """Run the command line and end the process."""
+    """Run `serve` with the arguments in `sys.argv` as a test server that `owner` controls, and then end the process."""
     if is_lenient:
         relax_limits()
     serve = partial(_serve, owner, is_lenient=is_lenient, has_aws_rules=has_aws_rules)
@@ -42,14 +42,14 @@ def run(owner: OwnerLink, *, is_lenient: bool = False, has_aws_rules: bool = Fal
 
 
 def import_rest() -> None:
-    """Preload the modules that each server would otherwise import during and after its start."""
+    """In the fork server, load the modules and libraries that each fork would otherwise load during and after its start."""
     preload(REQUEST_MODULES + MAIN_PROCESS_MODULES)
     for backend in ("single", "multidrive"):
         import_module(f"objstore.server.backends.{backend}")
-    versions()
+    versions()  # The forks inherit its imports and its cached result.
     with suppress(ImportError):  # A server that needs ISA-L reports it.
         isal.require()
-    gc.freeze()
+    gc.freeze()  # The forks can then share these memory pages, because the collector never writes to them.
 
 
 def _serve(
@@ -61,8 +61,11 @@ def _serve(
     has_aws_rules: bool,
     **options: Any,
 ) -> int:
-    settings = with_connection_limit(read_settings(dirs, config, options))
-    settings = replace(settings, workers=settings.workers or 1)  # Test controls need one process.
+    """Adapt the settings from the command line to a test server, run it until it stops, and return the exit code."""
+    settings = read_settings(dirs, config, options)
+    settings = with_connection_limit(settings)
+    if not settings.workers:  # The default is one process, because the test controls need that.
+        settings = replace(settings, workers=1)
     settings = fit_platform(settings, is_test_server=True)
     if is_lenient:
         settings = lenient_settings(settings, owner.scratch)
@@ -72,17 +75,19 @@ def _serve(
         enforce_aws_rules(settings, owner.scratch / RESTORES)
 
     def announce(text: str) -> None:
-        gc.enable()  # see `launch`
+        """Print the banner, and report to the owner that the server is ready."""
+        gc.enable()  # `process/launch.py` has disabled it for the time of the imports.
         launch.announce(text)
         owner.send(ready=True, pid=os.getpid())
 
-    return run_node(settings, partial(_open, owner), announce=announce)
+    return run_node(settings, partial(_open_node_for_owner, owner), announce=announce)
 
 
 @asynccontextmanager
-async def _open(
+async def _open_node_for_owner(
     owner: OwnerLink, settings: Settings, readiness: Readiness
 ) -> AsyncIterator[ControlledNode]:
+    """Keep a controlled node open during the block, and let it handle the owner's control requests."""
     clock = ControlledClock(SystemClock())
     async with open_controlled_node(
         settings, readiness, clock=clock, scratch=owner.scratch
@@ -92,8 +97,12 @@ async def _open(
 
 
 def with_connection_limit(settings: Settings) -> Settings:
-    """Lower the connection limit to what the open-file limit allows. Tests need few connections."""
-    fit = connections_that_fit(len(settings.storage.dirs))
-    if not 0 < fit < settings.listen.connections_max:
-        return settings
-    return replace(settings, listen=replace(settings.listen, connections_max=fit))
+    """Return the settings with the connection limit lowered to what the open-file limit allows. Tests need few connections.
+
+    If the open-file limit allows no connection at all, the settings are returned unchanged.
+    """
+    allowed_connections = connections_that_fit(len(settings.storage.dirs))
+    if 0 < allowed_connections < settings.listen.connections_max:
+        listen = replace(settings.listen, connections_max=allowed_connections)
+        return replace(settings, listen=listen)
+    return settings

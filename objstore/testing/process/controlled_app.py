@@ -34,18 +34,24 @@ from objstore.testing.process.rollback import FastRollback
 
 __all__ = ["ControlledApp", "ControlledConsole", "RecordedRequest", "fail_batch_entries"]
 
-_OWN: Final = OWN_HEADER.encode()
+_OWN_HEADER_BYTES: Final = OWN_HEADER.encode()
+_READ_METHODS: Final = frozenset({"GET", "HEAD"})
 _GENERATED_TOKEN: Final = re.compile(
     rb"[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f-]{17}", re.IGNORECASE
 )
 """A random UUID, which SDKs send as the client token of RenameObject and never use again."""
 _OTHER_SERVICE: Final = re.compile(rb"/(?!s3|sts/|iam/)([\w-]+)/aws4_request")
+"""Matches the credential scope of a request that is signed for an AWS service other than S3, STS or IAM, and captures its
+name.
+"""
 _RECORDED_MAX: Final = 10_000
-_FINISH_S: Final = 10.0
+"""How many of the latest requests are kept, which bounds the memory of a long session. `S3Server.requests` documents it."""
+_FINISH_TIMEOUT_S: Final = 10.0
+"""How long `end_delays` waits for the requests in flight. A client that stalls must not block the next test."""
 _FLUSH_S: Final = 0.05
 """The time for sent bytes to leave before the connection is dropped."""
 
-_to_touch = Permits.to_touch
+_original_to_touch = Permits.to_touch
 
 
 class RecordedRequest(NamedTuple):
@@ -65,31 +71,37 @@ class ControlledApp:
         listen: ListenSettings,
         rollback: FastRollback,
     ) -> None:
+        """`opened` waits until the node is open, and returns it."""
         self._rollback = rollback
-        self._opened = opened
+        self._wait_for_node = opened
         self._clock = clock
-        self._names = host_names(listen, machine=socket.gethostname())
+        self._host_names = host_names(listen, machine=socket.gethostname())
         self._idle = asyncio.Event()
+        """Set while no S3 request is in flight."""
         self._idle.set()
-        self._requests_count = 0
-        self._delays: set[asyncio.Event] = set()
+        self._requests_in_flight = 0
+        self._delay_events: set[asyncio.Event] = set()
+        """One event for each request in an injected delay. Setting it ends the delay."""
         self.faults = FaultRules()
         self.recorded: deque[RecordedRequest] = deque(maxlen=_RECORDED_MAX)
         self.has_identities = False
         """Whether a client may have created users, roles or policies, which deleting the buckets does not remove."""
 
     async def wait_until_idle(self) -> None:
+        """Wait until no S3 request is in flight."""
         await self._idle.wait()
 
     async def end_delays(self) -> None:
-        """Let the delayed requests finish now, so that none writes into the next test."""
-        if self._delays:
-            for ended in self._delays:
-                ended.set()
-            await wait_for_event(self._idle, _FINISH_S)
+        """End the injected delays, and wait for the requests in flight to finish, so that none writes into the next test."""
+        if not self._delay_events:
+            return
+        for event in self._delay_events:
+            event.set()
+        await wait_for_event(self._idle, _FINISH_TIMEOUT_S)
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        node = await self._opened()
+        """Serve one HTTP request through the open node. S3 requests of the code under test are recorded and can get faults."""
+        node = await self._wait_for_node()
         raw = RawRequest(
             method=scope["method"],
             raw_path=scope["raw_path"],
@@ -97,110 +109,164 @@ class ControlledApp:
             headers=scope["headers"],
             scheme=scope["scheme"],
         )
-        headers, is_read = dict(raw.headers), raw.method in {"GET", "HEAD"}
-        is_own = _OWN in headers
-        if raw.raw_path.startswith(b"/_/"):
-            if not is_own and (not is_read or raw.raw_path.startswith(b"/_/api/")):
+        headers = dict(raw.headers)
+        is_from_kit = _OWN_HEADER_BYTES in headers
+        if raw.raw_path.startswith(b"/_/"):  # The health, metrics and admin endpoints.
+            # Such a request could make a change that the fast rollback cannot undo, or show its bucket snapshots.
+            is_admin_or_write = (
+                raw.raw_path.startswith(b"/_/api/") or raw.method not in _READ_METHODS
+            )
+            if is_admin_or_write and not is_from_kit:
                 await self._rollback.discard(node)
             await node.app(scope, receive, send)
             return
-        self._requests_count += 1
+        self._requests_in_flight += 1
         self._idle.clear()
-        self.has_identities |= raw.method == "POST" and raw.raw_path == b"/"
-        self._clock.observe_signature(
-            parse_basic(headers.get(b"x-amz-date", b"")), is_request_only=is_own
-        )
+        if _is_query_api_request(scope):
+            self.has_identities = True
+        signed_at = parse_basic(headers.get(b"x-amz-date", b""))
+        self._clock.observe_signature(signed_at, is_request_only=is_from_kit)
         try:
-            token = headers.get(b"x-amz-client-token")
-            if token and not _GENERATED_TOKEN.fullmatch(token):
-                # The fast rollback keeps used tokens, so the next test's rename would count as a retry.
-                await self._rollback.discard(node)
-            if self._rollback.is_active and (not is_read or b"x-tigris-snapshot" in headers):
-                await self._rollback.track(node, self.describe(raw))
-            if is_own:
+            await self._track_for_rollback(node, raw, headers)
+            if is_from_kit:
                 await node.app(scope, receive, send)
             else:
-                await self._handle(node, _Exchange(self.describe(raw), send), scope, receive)
+                exchange = _Exchange(self.describe(raw), send)
+                await self._serve_and_record(node, exchange, scope, receive)
         finally:
-            self._requests_count -= 1
-            if not self._requests_count:
+            self._requests_in_flight -= 1
+            if self._requests_in_flight == 0:
                 self._idle.set()
 
-    async def _handle(
+    async def _track_for_rollback(
+        self, node: Node, raw: RawRequest, headers: dict[bytes, bytes]
+    ) -> None:
+        """Report an S3 request to the fast rollback before it runs, if it can change something or list bucket snapshots."""
+        client_token = headers.get(b"x-amz-client-token")
+        if client_token and not _GENERATED_TOKEN.fullmatch(client_token):
+            # The fast rollback keeps used tokens, so the next test's rename would count as a retry.
+            await self._rollback.discard(node)
+        if not self._rollback.is_active:
+            return
+        if raw.method not in _READ_METHODS or b"x-tigris-snapshot" in headers:
+            await self._rollback.track(node, self.describe(raw))
+
+    async def _serve_and_record(
         self, node: Node, exchange: _Exchange, scope: MutableMapping[str, Any], receive: Receive
     ) -> None:
+        """Serve a request with its injected faults, and record its status even if its connection is dropped."""
         try:
-            await self._inject_faults(node, exchange, scope, receive)
+            await self._serve_with_faults(node, exchange, scope, receive)
         finally:
             self.recorded.append(RecordedRequest(exchange.request, exchange.status))
 
-    async def _inject_faults(
+    async def _serve_with_faults(
         self, node: Node, exchange: _Exchange, scope: MutableMapping[str, Any], receive: Receive
     ) -> None:
+        """Apply the matching fault rules to a request, and pass it to the node unless one of them rejects it."""
         rules = self.faults.take(exchange.request)
-        if delay_s := sum(rule.delay_s for rule in rules):
-            self._delays.add(ended := asyncio.Event())
-            try:
-                await wait_for_event(ended, delay_s)
-            finally:
-                self._delays.remove(ended)
+        delay_s = sum(rule.delay_s for rule in rules)
+        if delay_s:
+            await self._delay(delay_s)
         for rule in rules:
             if rule.cut_after_bytes == 0:
-                raise asyncio.CancelledError  # makes the HTTP server drop the connection
-            exchange.left_bytes = 0 if rule.loses_response else rule.cut_after_bytes
+                raise asyncio.CancelledError  # This makes the HTTP server drop the connection.
+            if rule.loses_response:
+                exchange.remaining_bytes = 0
+            else:
+                exchange.remaining_bytes = rule.cut_after_bytes
             if rule.error:
                 await _send_error(error_named(rule.error), scope, receive, exchange.send)
                 return
-        other = _OTHER_SERVICE.search(dict(scope["headers"]).get(b"authorization", b""))
-        if other and (scope["method"], scope["raw_path"]) == ("POST", b"/"):
-            text = (
-                f"This is objstore's S3 test server, which does not serve {other[1].decode()}. "
+        if service := _other_aws_service(scope):
+            message = (
+                f"This is objstore's S3 test server, which does not serve {service}. "
                 "Set AWS_ENDPOINT_URL_SERVICE for that service, or use the option beside_moto."
             )
-            await _send_error(MethodNotAllowed(text), scope, receive, exchange.send)
-        else:
-            await node.app(scope, receive, exchange.send)
+            await _send_error(MethodNotAllowed(message), scope, receive, exchange.send)
+            return
+        await node.app(scope, receive, exchange.send)
+
+    async def _delay(self, delay_s: float) -> None:
+        """Wait for `delay_s`, or until `end_delays` is called."""
+        ended = asyncio.Event()
+        self._delay_events.add(ended)
+        try:
+            await wait_for_event(ended, delay_s)
+        finally:
+            self._delay_events.remove(ended)
 
     def describe(self, raw: RawRequest) -> RequestInfo:
         """Return a request's operation, bucket and key. A malformed request gets only its path, as the key."""
         try:
-            request = parse_target(raw, self._names)
-            if is_presigned(query := request.query.first):
+            request = parse_target(raw, self._host_names)
+            query = request.query.first
+            if is_presigned(query):  # Its query can carry headers that decide the operation.
                 headers = with_signed_headers(request.headers, query, raw.raw_query)
                 request = replace(request, headers=headers)
-            key = None if request.key is None else request.key.decode("utf-8", "surrogateescape")
+            key = None
+            if request.key is not None:
+                key = request.key.decode("utf-8", "surrogateescape")
             return RequestInfo(resolve(request).name, request.bucket, key)
         except ObjstoreError:
             return RequestInfo("Unknown", None, raw.raw_path.decode("latin-1"))
 
 
+def _is_query_api_request(scope: MutableMapping[str, Any]) -> bool:
+    """Return whether a request is `POST /`, which IAM, STS and many other AWS services use, but S3 does not."""
+    return bool(scope["method"] == "POST" and scope["raw_path"] == b"/")
+
+
+def _other_aws_service(scope: MutableMapping[str, Any]) -> str | None:
+    """Return the name of the AWS service, such as "sqs", for which a request was meant, or None if it is for objstore."""
+    if not _is_query_api_request(scope):
+        return None
+    authorization = dict(scope["headers"]).get(b"authorization", b"")
+    match = _OTHER_SERVICE.search(authorization)
+    if match is None:
+        return None
+    return match[1].decode()
+
+
 def fail_batch_entries(faults: FaultRules) -> None:
-    """Inject faults where this process authorizes each key of DeleteObjects, so that the other keys are deleted."""
+    """Patch this process so that the fault rules for single keys of DeleteObjects take effect.
+
+    The error is raised where the server authorizes each key, so the other keys of the request are deleted.
+    """
 
     async def to_touch(
         self: Permits, key: ObjectKey, version_id: str | None, etag: str | None
     ) -> Permits:
+        """Raise the injected error for this key of a batch deletion, if there is one. Otherwise authorize it as usual."""
         request = self.context.request
-        entry = RequestInfo("DeleteObjects", request.bucket, key.decode(errors="surrogateescape"))
-        if OWN_HEADER not in request.headers and (rules := faults.take(entry, is_entry=True)):
-            raise error_named(rules[0].error or "")
-        return await _to_touch(self, key, version_id, etag)
+        if OWN_HEADER not in request.headers:
+            entry = RequestInfo(
+                "DeleteObjects", request.bucket, key.decode(errors="surrogateescape")
+            )
+            rules = faults.take(entry, is_entry=True)
+            if rules:
+                raise error_named(rules[0].error or "")
+        return await _original_to_touch(self, key, version_id, etag)
 
     Permits.to_touch = to_touch  # type: ignore[method-assign]  # the product has no fault injection
 
 
 class ControlledConsole(LazyConsole):
-    """Delegates to the console of the node that is currently open."""
+    """A web console that passes each request to the console of the node that is currently open."""
 
     def __init__(self, opened: Callable[[], Awaitable[Node]]) -> None:
         super().__init__()
-        self._opened = opened
+        self._wait_for_node = opened
 
     async def loaded(self) -> ConsoleApps:
-        return await (await self._opened()).console.loaded()
+        """Wait until the node is open, and return the applications of its console."""
+        node = await self._wait_for_node()
+        return await node.console.loaded()
 
     def load(self) -> ConsoleApps:
-        """Defer loading until the first request."""
+        """Load nothing yet, and return this object in place of both applications. Each request then finds the open node's
+        console.
+        """
         return ConsoleApps(self, self)
 
 
@@ -210,32 +276,45 @@ class _Exchange:
     def __init__(self, request: RequestInfo, send: Send) -> None:
         self.request = request
         self.status = 0
-        self.left_bytes: int | None = None
-        """The number of body bytes until the connection is dropped. A shorter body loses its last byte."""
+        self.remaining_bytes: int | None = None
+        """The number of body bytes until the connection is dropped, or None to send the whole response."""
         self._send = send
-        self._head: MutableMapping[str, Any] | None = None
+        self._held_head: MutableMapping[str, Any] | None = None
+        """The status and headers of a response that will be truncated, until its first body message arrives."""
 
     async def send(self, message: MutableMapping[str, Any]) -> None:
-        if self.left_bytes is None:
+        """Send an ASGI response message to the client and record its status, or truncate the response if a fault says so."""
+        if self.remaining_bytes is None:
             self.status = message.get("status", self.status)
             await self._send(message)
         elif message["type"] == "http.response.start":
-            self._head = message  # Without a body, the head would be a complete response.
+            # Hold the head back: if no body follows, it would be a complete response.
+            self._held_head = message
         else:
-            await self._truncate(message, self.left_bytes)
+            await self._send_truncated(message, self.remaining_bytes)
 
-    async def _truncate(self, message: MutableMapping[str, Any], left_bytes: int) -> None:
-        body, head, self._head = message.get("body", b""), self._head, None
+    async def _send_truncated(
+        self, message: MutableMapping[str, Any], remaining_bytes: int
+    ) -> None:
+        """Send at most `remaining_bytes` of a body message, and drop the connection at that limit or at the end of the body.
+
+        The client never gets a complete response: a body within the limit loses its last byte, and a response without a body is
+        not sent at all. Raising `CancelledError` makes the HTTP server drop the connection.
+        """
+        body = message.get("body", b"")
+        head = self._held_head
         if head is not None:
-            if not (body and left_bytes):
+            self._held_head = None
+            if not body or remaining_bytes == 0:
                 raise asyncio.CancelledError
-            if length := dict(head["headers"]).get(b"Content-Length"):
-                left_bytes = min(left_bytes, int(length) - 1)
+            content_length = dict(head["headers"]).get(b"Content-Length")
+            if content_length:
+                remaining_bytes = min(remaining_bytes, int(content_length) - 1)
             self.status = head["status"]
             await self._send(head)
-        self.left_bytes = left_bytes - len(body)
-        await self._send({**message, "body": bytes(body[:left_bytes]), "more_body": True})
-        if self.left_bytes > 0 and message.get("more_body"):
+        self.remaining_bytes = remaining_bytes - len(body)
+        await self._send({**message, "body": bytes(body[:remaining_bytes]), "more_body": True})
+        if self.remaining_bytes > 0 and message.get("more_body"):
             return
         await asyncio.sleep(_FLUSH_S)
         raise asyncio.CancelledError
@@ -245,8 +324,9 @@ async def _send_error(
     error: ObjstoreError, scope: MutableMapping[str, Any], receive: Receive, send: Send
 ) -> None:
     """Read the whole body, then send an error. A client that is still sending would otherwise see a broken connection."""
-    while (await receive()).get("more_body"):
-        pass
+    message = await receive()
+    while message.get("more_body"):
+        message = await receive()
     is_head = scope["method"] == "HEAD"
     path = scope["raw_path"].decode("latin-1")
     reply = error_reply(error, resource=path, request_id="REHEARSAL", host_id="", is_head=is_head)

@@ -15,16 +15,21 @@ class ControlledClock:
     def __init__(self, real: Clock) -> None:
         self._real = real
         self._frozen_at: Instant | None = None
-        self._of_request: ContextVar[Instant | None] = ContextVar("of_request", default=None)
+        self._request_time: ContextVar[Instant | None] = ContextVar("request_time", default=None)
+        """The time that applies only to the current request or task, or None if it has no time of its own."""
         self.is_following = False
         """Whether the time is the signature date of the latest signed request."""
         self.advanced_ms = 0
-        """Added to the time. Signature checks subtract it again (`signature_time`)."""
+        """The offset that `now` adds to the time. Signature checks subtract it again (`signature_time`)."""
 
     def now(self) -> Instant:
-        at = self._of_request.get()
-        at = self._frozen_at if at is None else at
-        return Instant((self._real.now() if at is None else at) + self.advanced_ms)
+        """Return the current request's own time, else the frozen time, else the real time, in each case plus the advance."""
+        base = self._request_time.get()
+        if base is None:
+            base = self._frozen_at
+        if base is None:
+            base = self._real.now()
+        return Instant(base + self.advanced_ms)
 
     def monotonic_s(self) -> float:
         return self._real.monotonic_s()
@@ -35,12 +40,17 @@ class ControlledClock:
         self.is_following = False
 
     def follow(self) -> None:
+        """From now on, freeze the time at the signature date of each new request. Until the first one, the time is real."""
         self._frozen_at = None
         self.is_following = True
 
     def observe_signature(self, signed_at: Instant | None, *, is_request_only: bool) -> None:
-        """Record a request's signature date. With `is_request_only`, it is the time of that request alone."""
+        """Take the time from a request's signature date, which is None for a request without one.
+
+        With `is_request_only`, the date becomes the time of that request alone. Otherwise it becomes the time of the whole
+        server, but only in the mode of `follow`.
+        """
         # Always set, because the requests of one connection share a context.
-        self._of_request.set(signed_at if is_request_only else None)
+        self._request_time.set(signed_at if is_request_only else None)
         if self.is_following and not is_request_only and signed_at is not None:
             self._frozen_at = signed_at

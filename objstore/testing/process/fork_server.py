@@ -25,20 +25,26 @@ WIRE_INTEGER: Final = struct.Struct("!i")
 """The wire format of a process ID and of an exit code."""
 _READ_BYTES: Final = 65_536
 _FILES_COUNT: Final = 2
-_MANY_FORKS: Final = 10
-_RETRY_TIMEOUT_S: Final = 10.0
+"""A launch request carries two descriptors: the server's control channel and its log."""
+_FORKS_BEFORE_PRELOAD: Final = 10
+"""Before this fork, the lazily imported modules are loaded too. That takes time once, which only a long run wins back."""
+_REQUEST_TIMEOUT_S: Final = 10.0
 """Time limit for the rest of a launch request after its first byte. Other owners wait meanwhile."""
 
 LaunchRequest = dict[str, Any]
+"""The `command`, `environment` and `folder` that an owner has sent, and its descriptors as `files`."""
 
 
 class ForkServer:
     """The fork server: forks one server for each launch request."""
 
     def __init__(
-        self, listener: socket.socket, import_rest: Callable[[], None] = lambda: None
+        self, listener: socket.socket, import_rest: Callable[[], None] | None = None
     ) -> None:
-        """`import_rest` loads the modules that a server imports during and after its start. Only long runs wait for it."""
+        """`import_rest` loads the modules that a server imports during and after its start. It is called once in a long run.
+
+        It is optional. With None, each fork imports those modules itself.
+        """
         self._import_rest = import_rest
         self._forks_count = 0
         self._owners_count = 0
@@ -46,11 +52,15 @@ class ForkServer:
         self._watch(listener, partial(self._accept, listener))
 
     def wait_for_launch(self) -> list[str]:
-        """Return the command line in each fork. The fork server never returns: it exits with its last owner."""
+        """Serve launch requests. This returns only in a forked child, with the command-line arguments that it is to run.
+
+        In the fork server itself it raises `SystemExit` when the last owner has disconnected.
+        """
         while True:
             for key, _ in self._selector.select():
-                request: LaunchRequest | None = key.data()
-                if request is not None:
+                when_readable = key.data
+                request: LaunchRequest | None = when_readable()
+                if request is not None:  # This process is a new fork.
                     return _adopt(request)
             if not self._owners_count:
                 raise SystemExit
@@ -58,44 +68,58 @@ class ForkServer:
     def _watch(
         self, connection: socket.socket, when_readable: Callable[[], LaunchRequest | None]
     ) -> None:
+        """Call `when_readable` whenever the socket has data or is closed. It returns a request only in a new fork."""
         self._selector.register(connection, selectors.EVENT_READ, when_readable)
 
     def _accept(self, listener: socket.socket) -> None:
+        """Accept the connection of a new owner, and watch it for its launch request."""
         owner, _ = listener.accept()
         self._owners_count += 1
         self._watch(owner, partial(self._launch, owner))
 
     def _launch(self, owner: socket.socket) -> LaunchRequest | None:
-        """Fork for an owner. Return the request in the fork, and None in the fork server."""
+        """Read an owner's launch request, and fork a server for it. Return the request in the fork, and None in the fork server.
+
+        An owner that runs as another user, or sends an incomplete request, is disconnected instead.
+        """
         request = _receive_request(owner) if is_same_user(owner) else None
         if request is None:
             self._disconnect(owner)
             return None
+        # An owner sends only one request, so its socket is next readable when it closes.
         self._selector.modify(owner, selectors.EVENT_READ, partial(self._disconnect, owner))
         self._forks_count += 1
-        if self._forks_count == _MANY_FORKS:
+        if self._forks_count == _FORKS_BEFORE_PRELOAD and self._import_rest is not None:
             self._import_rest()
+        # The fork holds `exit_signal` open until it exits, which then makes `exit_watch` readable.
         exit_watch, exit_signal = socket.socketpair()
         pid = machine.fork_session()
-        if pid == 0:  # Only now can the owner kill the whole process group.
+        if pid == 0:
+            # The fork reports its own ID, because the owner can kill its process group only once that exists.
             _send_integer(owner, os.getpid())
-            exit_signal.detach()  # open until the process ends
-            for key in (*self._selector.get_map().values(),):
-                key.fileobj.close()  # type: ignore[union-attr]  # all are sockets
+            exit_signal.detach()
+            self._close_watched_sockets()
             exit_watch.close()
             return request
         exit_signal.close()
-        for file in request["files"]:
-            os.close(file)
+        for descriptor in request["files"]:
+            os.close(descriptor)
         self._watch(exit_watch, partial(self._reap, pid, exit_watch, owner))
         return None
 
+    def _close_watched_sockets(self) -> None:
+        """In a fork, close its copies of the listener, of the owners' connections and of the other forks' exit sockets."""
+        for key in list(self._selector.get_map().values()):
+            key.fileobj.close()  # type: ignore[union-attr]  # all are sockets
+
     def _disconnect(self, owner: socket.socket) -> None:
+        """Close an owner's connection. It then no longer keeps the fork server alive."""
         self._selector.unregister(owner)
         owner.close()
         self._owners_count -= 1
 
     def _reap(self, pid: int, exit_watch: socket.socket, owner: socket.socket) -> None:
+        """Collect the exit code of a fork that has exited, and send it to its owner."""
         self._selector.unregister(exit_watch)
         exit_watch.close()
         _, status = os.waitpid(pid, 0)
@@ -108,23 +132,27 @@ def is_same_user(connection: socket.socket) -> bool:
 
 
 def _receive_request(owner: socket.socket) -> LaunchRequest | None:
-    """Return an owner's launch request, or None if it is incomplete."""
-    owner.settimeout(_RETRY_TIMEOUT_S)
-    files: list[int] = []
-    text = b""
+    """Read an owner's launch request: one line of JSON with two descriptors attached. Return None if it is incomplete."""
+    owner.settimeout(_REQUEST_TIMEOUT_S)
+    descriptors: list[int] = []
+    line = b""
     with suppress(OSError):
-        text, files, _ = machine.receive_descriptors(owner, _READ_BYTES, _FILES_COUNT)
-        while not text.endswith(b"\n") and (more := owner.recv(_READ_BYTES)):
-            text += more
-    if text.endswith(b"\n") and len(files) == _FILES_COUNT:
-        return {**json.loads(text), "files": files}
-    for file in files:
-        os.close(file)
+        line, descriptors, _ = machine.receive_descriptors(owner, _READ_BYTES, _FILES_COUNT)
+        while not line.endswith(b"\n"):
+            chunk = owner.recv(_READ_BYTES)
+            if not chunk:
+                break
+            line += chunk
+    if line.endswith(b"\n") and len(descriptors) == _FILES_COUNT:
+        return {**json.loads(line), "files": descriptors}
+    for descriptor in descriptors:
+        os.close(descriptor)
     return None
 
 
 def _send_integer(owner: socket.socket, number: int) -> None:
-    with suppress(OSError):  # the owner has exited
+    """Send a process ID or an exit code to an owner. It is dropped if the owner has exited."""
+    with suppress(OSError):
         owner.sendall(WIRE_INTEGER.pack(number))
 
 
@@ -134,8 +162,9 @@ def _adopt(request: LaunchRequest) -> list[str]:
     os.environ.clear()
     os.environ.update(request["environment"])
     link, log = request["files"]
-    for file, number in ((link, 0), (log, 1), (log, 2)):
-        os.dup2(file, number)
+    os.dup2(link, 0)  # standard input
+    os.dup2(log, 1)  # standard output
+    os.dup2(log, 2)  # standard error
     os.close(link)
     os.close(log)
     command: list[str] = request["command"]

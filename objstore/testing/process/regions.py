@@ -17,8 +17,10 @@ from objstore.service.buckets.operations import ACCOUNT_REGIONAL_NAME, aws_regio
 __all__ = ["ERRORS", "IN_ANY_REGION", "check_new_bucket", "signed_region", "wrong_region"]
 
 IN_ANY_REGION: Final = ("CreateBucket", "GetBucketLocation")
-_GLOBAL: Final = "us-east-1"
-_FROM_GLOBAL: Final = re.compile(
+"""The operations that a client may sign for a region other than the bucket's."""
+_GLOBAL_REGION: Final = "us-east-1"
+"""The region of AWS's global endpoint, which can also create buckets in other regions."""
+_CREATABLE_FROM_GLOBAL: Final = re.compile(
     r"(?!cn|us-east-1)..-(central|(north|south)(east|west)?|east|west)-."
 )
 """The form of the regions in which the global endpoint creates buckets."""
@@ -44,14 +46,24 @@ ERRORS: Final[dict[type[errors.ObjstoreError], S3ErrorCode]] = {
 
 
 def signed_region(request: S3Request, proof: Authenticated | Anonymous) -> str:
-    """Return an empty string for an anonymous request or Signature Version 2."""
+    """Return the region for which a request is signed, or an empty string if it is anonymous or uses Signature Version 2."""
     if not isinstance(proof, Authenticated):
         return ""
-    scope = proof.scope.decode() or (request.form or {}).get("x-amz-credential", "")
-    return "".join(scope.split("/")[-3:-2])
+    scope = proof.scope.decode()
+    if not scope and request.form:  # A browser form upload has its scope in a field.
+        scope = request.form.get("x-amz-credential", "")
+    # A scope ends with REGION/SERVICE/aws4_request.
+    parts = scope.split("/")
+    if len(parts) < 3:
+        return ""
+    return parts[-3]
 
 
 def wrong_region(request: S3Request, region: str, bucket: BucketRecord) -> errors.ObjstoreError:
+    """Return AWS's error for a request that is signed for `region` although its bucket is in another one.
+
+    A request with an Authorization header is redirected. Any other is told that its signature parameters are wrong.
+    """
     text = f"the region '{region}' is wrong; expecting '{bucket.region}'"
     if "authorization" not in request.headers:
         return QUERY_BLAME.error(text, region=bucket.region)
@@ -61,15 +73,22 @@ def wrong_region(request: S3Request, region: str, bucket: BucketRecord) -> error
 def check_new_bucket(
     request: CreateBucketInput, region: str, caller: Identity, existing: BucketRecord | None
 ) -> None:
+    """Raise the error with which AWS would reject a CreateBucket request that is signed for `region`, if there is one.
+
+    `existing` is the bucket that has the requested name already, or None.
+    """
     constraint = request.location_constraint or ""
-    if region not in {_GLOBAL, aws_region(constraint)}:
+    bucket_region = aws_region(constraint)
+    if region == _GLOBAL_REGION:
+        if constraint and not _CREATABLE_FROM_GLOBAL.fullmatch(bucket_region):
+            raise errors.InvalidLocationConstraint(location_constraint=constraint)
+    elif region != bucket_region:
         raise IllegalLocationConstraint(
             f"The {constraint or 'unspecified'} location constraint is incompatible for the region "
             "specific endpoint this request was sent to."
         )
-    if region == _GLOBAL and constraint and not _FROM_GLOBAL.fullmatch(aws_region(constraint)):
-        raise errors.InvalidLocationConstraint(location_constraint=constraint)
     if ACCOUNT_REGIONAL_NAME.fullmatch(request.bucket) and not request.is_account_regional:
         raise MissingNamespaceHeader("This name needs x-amz-bucket-namespace: account-regional.")
-    if existing and existing.owner == caller.canonical_id and existing.region != _GLOBAL:
+    # Only in the global region may an owner create the same bucket again.
+    if existing and existing.owner == caller.canonical_id and existing.region != _GLOBAL_REGION:
         raise errors.BucketAlreadyOwnedByYou(bucket_name=request.bucket)

@@ -27,17 +27,21 @@ __all__ = ["describe", "for_tests", "load_test_setup", "read_described", "with_m
 
 
 def load_test_setup(path: Path | str) -> Setup:
-    """No secret is read. Each key gets a test secret, also one without `secret_key`. Raises `ValueError`."""
+    """Load a setup file for a test server. Raises `ValueError` if it is invalid.
+
+    The file's secrets are not read. Each key gets a made-up secret instead, even one that declares no `secret_key`.
+    """
     try:
         file = load_setup(path, lambda _: "unread-secret").file
     except SetupError as error:
         raise ValueError(f"invalid setup file {path}:\n{error}") from None
-    keys = (key.access_key for _, _, key in file.key_pairs())
-    return SetupForTests(file, {key: made_up_secret(key) for key in keys})
+    access_keys = [key.access_key for _section, _holder, key in file.key_pairs()]
+    secrets = {access_key: made_up_secret(access_key) for access_key in access_keys}
+    return SetupForTests(file, secrets)
 
 
 def describe(path: str) -> dict[str, Any]:
-    """Return the encoded `setup` and the `credentials` by user, or an `error`."""
+    """Load a setup file, and return a JSON object with the encoded `setup` and the `credentials` by user, or with an `error`."""
     try:
         setup = load_test_setup(path)
     except ValueError as error:
@@ -46,6 +50,7 @@ def describe(path: str) -> dict[str, Any]:
 
 
 def read_described(path: Path) -> Setup:
+    """Decode the file in which the kit has stored the encoded `setup` from `describe`."""
     return decode_setup(path.read_text(encoding="ascii"))
 
 
@@ -55,11 +60,14 @@ def for_tests(settings: Settings, setup: Setup) -> tuple[Settings, Setup]:
 
 
 def with_master_keys(settings: Settings, setup: Setup) -> Settings:
-    """Declare the master keys that the file names, so that the server creates them at their first use."""
+    """Return the settings with the master keys that the setup file names added, so that the server creates each at its first
+    use.
+    """
     from objstore.setup.adaptation_for_tests import master_keys  # noqa: PLC0415 - slow, and `describe` does not need it
 
-    keys = dict.fromkeys((*settings.kms.kms_keys, *master_keys(setup.file)))
-    kms = dataclasses.replace(settings.kms, kms_keys=tuple(keys))
+    key_names = (*settings.kms.kms_keys, *master_keys(setup.file))
+    unique_names = tuple(dict.fromkeys(key_names))
+    kms = dataclasses.replace(settings.kms, kms_keys=unique_names)
     return dataclasses.replace(settings, kms=kms)
 
 

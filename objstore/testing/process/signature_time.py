@@ -22,16 +22,21 @@ _CHECKS = (
     (Authenticator, "authenticate_read"),
     (FormUpload, "open"),
 )
+"""The class and the name of each method that compares a signature's date with its argument `now`."""
 
 
 def ignore_advances_in_signatures(clock: ControlledClock) -> None:
     """Subtract the clock's advance from the `now` of every signature check in this process."""
-    for owner, name in _CHECKS:
-        method = getattr(owner, name)
-        setattr(owner, name, _without_advance(getattr(method, "__wrapped__", method), clock))
+    for checking_class, method_name in _CHECKS:
+        method = getattr(checking_class, method_name)
+        # This runs before every advance. Wrap the original method, so that the advance is subtracted only once.
+        original = getattr(method, "__wrapped__", method)
+        setattr(checking_class, method_name, _without_advance(original, clock))
 
 
 def _without_advance(method: Callable[..., Any], clock: ControlledClock) -> Callable[..., Any]:
+    """Return a wrapper that subtracts the clock's advance from the argument `now` before it calls the method."""
+
     @wraps(method)
     def check(*arguments: Any, now: Instant, **options: Any) -> Any:
         return method(*arguments, now=Instant(now - clock.advanced_ms), **options)

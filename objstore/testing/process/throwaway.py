@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import structs
 
@@ -27,8 +27,11 @@ if TYPE_CHECKING:
 
 __all__ = ["relax_limits", "throwaway_node"]
 
-_OTHER_ROOT: Final = "objstore-root"
-_NOTICE: Final = (
+_FALLBACK_ROOT_ACCESS_KEY: Final = "objstore-root"
+"""Root's access key if the setup file gives the default one to a user."""
+_TRASH_RETENTION_S: Final = 60.0
+"""How long the data of a deleted object is kept unless the user sets it. This is long enough for downloads in flight."""
+_THROWAWAY_NOTICE: Final = (
     "THROWAWAY     For tests only. Nothing is synced, and all data is deleted when the server stops. "
     "Any made-up credentials give full access to anyone who can reach it."
 )
@@ -48,7 +51,7 @@ def throwaway_node(settings: Settings, open_node: NodeOpener) -> tuple[Settings,
     accept_any_credentials()
     storage = replace(settings.storage, dirs=(scratch.path,))
     if storage.trash_retention_s == Settings().storage.trash_retention_s:
-        storage = replace(storage, trash_retention_s=60.0)  # long enough for downloads in flight
+        storage = replace(storage, trash_retention_s=_TRASH_RETENTION_S)
     settings = replace(
         settings,
         storage=storage,
@@ -56,41 +59,57 @@ def throwaway_node(settings: Settings, open_node: NodeOpener) -> tuple[Settings,
         s3=replace(settings.s3, signature_v2=True),
         dev=True,
     )
-    settings, notices = _with_setup(lenient_settings(settings, scratch.path))
-    return settings, partial(_open, open_node, notices)
+    settings = lenient_settings(settings, scratch.path)
+    settings, setup_notices = _preload_setup_file(settings)
+    return settings, partial(_open_throwaway_node, open_node, setup_notices)
 
 
-def _with_setup(settings: Settings) -> tuple[Settings, list[str]]:
-    """Load the setup file in place of the node, which would insist on its secrets. Also return lines for the banner."""
+def _preload_setup_file(settings: Settings) -> tuple[Settings, list[str]]:
+    """Load the configured setup file, if there is one, and patch the node to apply it without reading it again.
+
+    The node would require all of the file's secrets. Here, a key whose secret is absent accepts any secret. Return the adapted
+    settings and the lines to add to the banner.
+    """
     if settings.s3.setup_file is None:
         return settings, []
     from objstore.server import node  # noqa: PLC0415 - `relax_limits` is imported before the settings are checked
     from objstore.setup.file import Setup, load_setup  # noqa: PLC0415 - optional, and slow to import
     from objstore.testing.process.setup_file import for_tests  # noqa: PLC0415 - see above
 
-    read, notices = load_setup(settings.s3.setup_file, needs_secrets=False), []
-    keys = [key.access_key for _, _, key in read.file.key_pairs()]
-    if absent := [key for key in keys if key not in read.secrets]:
+    loaded = load_setup(settings.s3.setup_file, needs_secrets=False)
+    notices = []
+    declared_keys = [key.access_key for _section, _holder, key in loaded.file.key_pairs()]
+    keys_without_secret = [key for key in declared_keys if key not in loaded.secrets]
+    if keys_without_secret:
+        names = ", ".join(keys_without_secret)
         notices.append(
-            f"Any secret    is accepted for the declared keys whose secrets are absent: {', '.join(absent)}"
+            f"Any secret    is accepted for the declared keys whose secrets are absent: {names}"
         )
-    if DEV_ACCESS_KEY in keys and not settings.access.root_access_key:
-        root: Any = {"root_access_key": _OTHER_ROOT, "root_secret_key": Secret(DEV_SECRET_KEY)}
-        settings = replace(settings, access=replace(settings.access, **root))
+    if DEV_ACCESS_KEY in declared_keys and not settings.access.root_access_key:
+        access = replace(
+            settings.access,
+            root_access_key=_FALLBACK_ROOT_ACCESS_KEY,
+            root_secret_key=Secret(DEV_SECRET_KEY),
+        )
+        settings = replace(settings, access=access)
         notices.append(
-            f"Root key      is {_OTHER_ROOT}, because the file declares {DEV_ACCESS_KEY}"
+            f"Root key      is {_FALLBACK_ROOT_ACCESS_KEY}, because the file declares {DEV_ACCESS_KEY}"
         )
-    secrets = dict.fromkeys(absent, ANY_SECRET) | read.secrets
-    settings, setup = for_tests(settings, Setup(read.file, secrets))
+    secrets = dict.fromkeys(keys_without_secret, ANY_SECRET) | loaded.secrets
+    settings, setup = for_tests(settings, Setup(loaded.file, secrets))
     node._configured_setup = lambda *_: setup  # noqa: SLF001 - both `serve` and `server` pass there
-    return replace(settings, s3=replace(settings.s3, setup_file=None)), notices
+    settings = replace(settings, s3=replace(settings.s3, setup_file=None))
+    return settings, notices
 
 
 @asynccontextmanager
-async def _open(
-    open_node: NodeOpener, more: list[str], settings: Settings, readiness: Readiness
+async def _open_throwaway_node(
+    open_node: NodeOpener, setup_notices: list[str], settings: Settings, readiness: Readiness
 ) -> AsyncIterator[Node]:
+    """Open the node during the block, with responses to LocalStack's probes and with the banner of a throwaway server."""
     async with open_node(settings, readiness) as node:
-        notices = (one for one in node.notices if not one.startswith("Durability"))
+        # The usual line about durability would be false, because nothing is synced.
+        node_notices = [line for line in node.notices if not line.startswith("Durability")]
+        notices = (_THROWAWAY_NOTICE, *node_notices, *setup_notices, READY_LINE)
         app = LocalStackApp(node, settings.listen)
-        yield structs.replace(node, app=app, notices=(_NOTICE, *notices, *more, READY_LINE))
+        yield structs.replace(node, app=app, notices=notices)

@@ -16,6 +16,7 @@ __all__ = ["is_unsynced", "stop_syncing"]
 
 
 def is_unsynced() -> bool:
+    """Return whether `stop_syncing` has been called in this process."""
     return os.fsync is _do_nothing
 
 
@@ -28,10 +29,11 @@ def stop_syncing() -> None:
 
 
 def _do_nothing(_file: object) -> None:
-    pass
+    """Stand in for `os.fsync` and `os.fdatasync`."""
 
 
 def _report_synced(descriptor: int) -> bool:  # noqa: ARG001 - the signature of `full_sync`
+    """Stand in for `syncs.full_sync`: report success without syncing, so that the caller tries no other sync."""
     return True
 
 
@@ -44,5 +46,6 @@ def _never_sync(connection: apsw.Connection) -> None:
 def _ignore_sync_pragma(
     action: int, name: str | None, value: str | None, _database: str | None, _trigger: str | None
 ) -> int:
+    """As an SQLite authorizer, ignore each statement that sets `PRAGMA synchronous`, and allow all others."""
     is_sync_pragma = action == apsw.SQLITE_PRAGMA and name == "synchronous" and value is not None
     return apsw.SQLITE_IGNORE if is_sync_pragma else apsw.SQLITE_OK

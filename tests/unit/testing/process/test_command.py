@@ -34,13 +34,10 @@ def test_memory_is_collected_once_the_server_is_ready(monkeypatch):
         told.append(gc.isenabled())
         gc.enable()
 
-    product = SimpleNamespace(
-        run_command=lambda serve: serve(),
-        serve_command=serve_command,
-        read_settings=lambda *_: build_settings({}),
-        announce=told.append,
-    )
-    monkeypatch.setattr(command, "product", product)
+    monkeypatch.setattr(command, "run_command", lambda serve: serve())
+    monkeypatch.setattr(command, "serve_command", serve_command)
+    monkeypatch.setattr(command, "read_settings", lambda *_: build_settings({}))
+    monkeypatch.setattr(command.launch, "announce", told.append)
     monkeypatch.setattr(command, "run_node", run_node)
     command.run(SimpleNamespace(send=lambda **message: told.append(message)))
     assert told == ["ready", {"ready": True, "pid": os.getpid()}, True]
