@@ -25,7 +25,9 @@ from objstore.s3.signature.canonical import canonical_query, encode_component, h
 __all__ = ["Place", "Store"]
 
 _ANSWER_DEADLINE_S: Final = 60.0
-_PAGE: Final = 1_000
+"""The time limit for one request of the setup or the cleanup."""
+_KEYS_PER_DELETE: Final = 1_000
+"""S3's limit for one DeleteObjects request."""
 _HINTS: Final = {
     "InvalidAccessKeyId": "check --access-key; the server does not know this key",
     "SignatureDoesNotMatch": "check --secret-key and --region; a proxy must forward the Host header unchanged",
@@ -60,22 +62,22 @@ class Store:
     async def ask(self, request: Request) -> Answer:
         """Send one request on a new connection. Raises `StartupError` if there is no response."""
         loop = asyncio.get_running_loop()
-        arrived: asyncio.Future[Answer] = loop.create_future()
+        response: asyncio.Future[Answer] = loop.create_future()
 
-        def lost(reason: str) -> None:
-            if not arrived.done():
-                arrived.set_exception(ConnectionError(reason))
+        def on_lost(reason: str) -> None:
+            if not response.done():
+                response.set_exception(ConnectionError(reason))
 
         try:
             connection = await open_connection(
-                self._target, self._signer, on_answer=arrived.set_result, on_lost=lost
+                self._target, self._signer, on_answer=response.set_result, on_lost=on_lost
             )
             try:
                 connection.send(request)
                 async with asyncio.timeout(_ANSWER_DEADLINE_S):
-                    return await arrived
+                    return await response
             finally:
-                arrived.cancel()
+                response.cancel()
                 connection.close()
         except OSError as error:
             raise self._unreachable(error) from error
@@ -106,7 +108,7 @@ class Store:
     async def remove_place(self, place: Place) -> None:
         """Delete every object and upload of the run, and the bucket if the run made it. Raises `StartupError`."""
         bucket = f"/{place.bucket}".encode()
-        await self._end_uploads(bucket, place.prefix)
+        await self._abort_uploads(bucket, place.prefix)
         await self.clear(place)
         if place.is_made:
             removed = await self.ask(Request(b"DELETE", bucket))
@@ -120,6 +122,7 @@ class Store:
             await self._delete(bucket, keys)
 
     async def _keys(self, bucket: bytes, prefix: str) -> list[str]:
+        """Return the first page of the keys with this prefix. `bucket` is its path. Raises `StartupError`."""
         query = canonical_query(
             [(b"list-type", b"2"), (b"prefix", encode_component(prefix.encode()))]
         )
@@ -129,7 +132,10 @@ class Store:
         return elements(page.body, "Key")
 
     async def _delete(self, bucket: bytes, keys: list[str]) -> None:
-        objects = "".join(f"<Object><Key>{escape(key)}</Key></Object>" for key in keys[:_PAGE])
+        """Delete up to 1,000 of the keys with one DeleteObjects request. Raises `StartupError`."""
+        objects = "".join(
+            f"<Object><Key>{escape(key)}</Key></Object>" for key in keys[:_KEYS_PER_DELETE]
+        )
         body = f"<Delete><Quiet>true</Quiet>{objects}</Delete>".encode()
         md5 = hashlib.md5(body, usedforsecurity=False).digest()
         line = b"content-md5: %b\r\n" % base64.b64encode(md5)
@@ -139,12 +145,14 @@ class Store:
         if answer.status != 200 or b"<Error>" in answer.body:
             raise refused(answer, "delete the benchmark's objects")
 
-    async def _end_uploads(self, bucket: bytes, prefix: str) -> None:
+    async def _abort_uploads(self, bucket: bytes, prefix: str) -> None:
+        """Abort the first page of the unfinished multipart uploads with this prefix. Error responses are ignored."""
         query = canonical_query([(b"prefix", encode_component(prefix.encode())), (b"uploads", b"")])
         page = await self.ask(Request(b"GET", bucket, query))
         if page.status != 200:
-            return  # a store without uploads has none to end
-        keys, uploads = elements(page.body, "Key"), elements(page.body, "UploadId")
+            return  # A store that cannot list multipart uploads has none to abort.
+        keys = elements(page.body, "Key")
+        uploads = elements(page.body, "UploadId")
         for key, upload in zip(keys, uploads, strict=False):
             path = b"%b/%b" % (bucket, key.encode())
             await self.ask(
@@ -152,6 +160,7 @@ class Store:
             )
 
     def _unreachable(self, error: OSError) -> StartupError:
+        """Convert a connection or TLS error to a `StartupError` with a next step."""
         if isinstance(error, ssl.SSLCertVerificationError):
             return StartupError(
                 f"the TLS certificate of {self._target.url} is not trusted: {error.verify_message}",
@@ -175,13 +184,12 @@ def refused(answer: Answer, doing: str) -> StartupError:
     hint = _HINTS.get(code, "")
     if answer.status in {400, 0} and not answer.body:
         hint = "check that the endpoint is an S3 server, and whether it requires https://"
-    return StartupError(
-        f"cannot {doing}: {code}{f' ({message})' if message else ''}", next_step=hint
-    )
+    details = f"{code} ({message})" if message else code
+    return StartupError(f"cannot {doing}: {details}", next_step=hint)
 
 
 def elements(body: bytes, name: str) -> list[str]:
-    """Return the texts of all elements of a name."""
+    """Return the text of each XML element with this name, without parsing the document."""
     text = body.decode("utf-8", "replace")
     return [
         unescape(piece.partition("<")[0], {"&quot;": '"', "&apos;": "'"})

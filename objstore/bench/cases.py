@@ -20,6 +20,8 @@ __all__ = ["CASES", "LIST_PAGE", "PART_BYTES", "Case", "Need", "Workload"]
 LIST_PAGE: Final = 1_000
 PART_BYTES: Final = 8 * MIB
 RANGE_BYTES: Final = 64 * KIB
+_RANGE_STRIDE: Final = 4_099
+"""A prime that scatters the offsets of range requests over an object."""
 
 
 class Need(NamedTuple):
@@ -47,10 +49,12 @@ class Case(NamedTuple):
 
 
 def put(load: Workload, number: int | None = None) -> Script:
-    chosen = next(load.numbers) if number is None else number
-    answer = yield load.upload(chosen)
+    """Write the object with this number, by default the next one."""
+    if number is None:
+        number = next(load.numbers)
+    answer = yield load.upload(number)
     answer.need(200)
-    return load.size(chosen)
+    return load.size(number)
 
 
 def get(load: Workload) -> Script:
@@ -69,7 +73,7 @@ def read_range(load: Workload) -> Script:
     number = load.prepared()
     size = load.size(number)
     length = max(1, min(RANGE_BYTES, size // 4))
-    start = number * STRIDE * 4_099 % max(1, size - length)
+    start = number * STRIDE * _RANGE_STRIDE % max(1, size - length)
     line = b"range: bytes=%d-%d\r\n" % (start, start + length - 1)
     expected = load.bodies.expected(number, start, length)
     answer = yield load.request(b"GET", number, line, expected)
@@ -97,7 +101,10 @@ def head_missing(load: Workload) -> Script:
 
 
 def delete(load: Workload, number: int | None = None) -> Script:
-    answer = yield load.request(b"DELETE", next(load.numbers) if number is None else number)
+    """Delete the object with this number, by default the next one."""
+    if number is None:
+        number = next(load.numbers)
+    answer = yield load.request(b"DELETE", number)
     answer.need(204)
     return 0
 
@@ -125,22 +132,23 @@ _SDK_MIX: Final[_Mix] = (get, head, read_range, get, put, head_missing, get, hea
 
 def mixed(load: Workload, mix: _Mix = _MIX) -> Script:
     """Perform one operation of a mix. Deletes remove objects that this process wrote."""
-    # The process's own turn, not the shared number: every n-th number would meet only every n-th of the mix.
+    # The mix follows this process's counter. The shared numbers advance in steps of n, so they would skip parts of it.
     script = mix[next(load.turns) % len(mix)]
     if script is delete and load.written:
         return (yield from delete(load, load.written.pop()))
-    if script in (put, delete):
-        fresh = load.objects_count + next(load.numbers)
-        moved = yield from put(load, fresh)
-        load.written.append(fresh)
-        return moved
+    if script in (put, delete):  # With nothing to delete, a delete becomes a write.
+        new_number = load.objects_count + next(load.numbers)
+        moved_bytes = yield from put(load, new_number)
+        load.written.append(new_number)
+        return moved_bytes
     return (yield from script(load))
 
 
 def multipart(load: Workload) -> Script:
     """Perform a multipart upload with sequential 8 MiB parts."""
     number = next(load.numbers)
-    path, bodies = load.path(number), load.bodies
+    path = load.path(number)
+    bodies = load.bodies
     created = yield Request(b"POST", path, b"uploads=")
     created.need(200)
     upload = encode_component(created.element(b"UploadId").encode())
@@ -166,6 +174,7 @@ def multipart(load: Workload) -> Script:
 
 
 def complete_request(path: bytes, upload: bytes, etags: list[bytes]) -> Request:
+    """Return the CompleteMultipartUpload request for an upload ID and the ETags of its parts, in order."""
     parts = b"".join(
         b"<Part><PartNumber>%d</PartNumber><ETag>%b</ETag></Part>" % part
         for part in enumerate(etags, start=1)

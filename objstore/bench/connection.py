@@ -20,7 +20,9 @@ from objstore.model.limits import KIB, MIB
 __all__ = ["Connection", "open_connection"]
 
 _BUFFER_BYTES: Final = 256 * KIB
+"""The size of the receive buffer, which a connection reuses for all responses."""
 _PIECE_BYTES: Final = 1 * MIB
+"""A large body is written in pieces of this size, so that the transport never buffers much more."""
 _ONE_WRITE_BYTES: Final = 64 * KIB
 """Up to this size, the headers and body are joined and sent in one write."""
 _KEPT_BYTES_MAX: Final = 4 * MIB
@@ -45,10 +47,10 @@ class Connection(asyncio.BufferedProtocol):
         self._buffer = memoryview(bytearray(_BUFFER_BYTES))
         self._transport: asyncio.Transport | None = None
         self._expected: Expected | None = None
-        self._kept: list[bytes] = []
-        self._received = 0
+        self._kept_pieces: list[bytes] = []
+        self._received_bytes = 0
         self._is_intact = True
-        self._rest: bytes | memoryview = b""
+        self._unsent: bytes | memoryview = b""
         self._is_paused = False
         self._is_waiting = False
         self.moved_s = 0.0
@@ -71,8 +73,8 @@ class Connection(asyncio.BufferedProtocol):
         self.moved_s = now_s
         self._parser.expect(is_bodiless=request.method == b"HEAD")
         self._expected = request.expected
-        self._kept = []
-        self._received = 0
+        self._kept_pieces = []
+        self._received_bytes = 0
         self._is_intact = True
         self._is_waiting = True
         head = self._signer.head(request, now_s)
@@ -81,23 +83,26 @@ class Connection(asyncio.BufferedProtocol):
             transport.write(b"".join((head, body)) if body else head)
         else:
             transport.write(head)
-            self._rest = memoryview(body)
-            self._write_rest()
+            self._unsent = memoryview(body)
+            self._write_unsent()
 
     def close(self, reason: str = "") -> None:
         """Close the connection. A pending request gets `on_lost` with the reason."""
-        transport, self._transport = self._transport, None
+        transport = self._transport
+        self._transport = None
         if transport is not None:
             transport.abort()
-        self._rest = b""
+        self._unsent = b""
         if self._is_waiting:
             self._is_waiting = False
             self._on_lost(reason or "connection closed")
 
-    # What asyncio calls.
+    # The callbacks of asyncio.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)  # uvloop's are none by inheritance
+        self._transport = cast(
+            "asyncio.Transport", transport
+        )  # uvloop's transports do not inherit from it.
         self._transport.set_write_buffer_limits(high=_PIECE_BYTES)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
@@ -122,7 +127,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        self._rest = b""
+        self._unsent = b""
         if self._is_waiting:
             self._is_waiting = False
             self._on_lost(f"connection lost: {exc}" if exc else "connection closed by the server")
@@ -133,40 +138,45 @@ class Connection(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         self._is_paused = False
         self.moved_s = perf_counter()
-        self._write_rest()
+        self._write_unsent()
 
-    def _write_rest(self) -> None:
+    def _write_unsent(self) -> None:
+        """Write the remainder of the request body, until it is complete or the transport asks for a pause."""
         transport = self._transport
-        while self._rest and not self._is_paused and transport is not None:
-            piece, self._rest = self._rest[:_PIECE_BYTES], self._rest[_PIECE_BYTES:]
+        while self._unsent and not self._is_paused and transport is not None:
+            piece = self._unsent[:_PIECE_BYTES]
+            self._unsent = self._unsent[_PIECE_BYTES:]
             transport.write(piece)
 
     def _on_body(self, piece: bytes | memoryview) -> None:
+        """Compare a piece of the response body with the expected content. Keep it instead if there is none, or for an error."""
         expected = self._expected
         if expected is not None and self._parser.status < 300:
-            # One memcmp over what came: stronger than a hash and many times cheaper.
-            if not expected.pool.startswith(piece, expected.offset + self._received):
+            # This is one memcmp, which is stronger than a hash and many times cheaper.
+            if not expected.pool.startswith(piece, expected.offset + self._received_bytes):
                 self._is_intact = False
-        elif self._received < _KEPT_BYTES_MAX:
-            self._kept.append(bytes(piece))
-        self._received += len(piece)
+        elif self._received_bytes < _KEPT_BYTES_MAX:
+            self._kept_pieces.append(bytes(piece))
+        self._received_bytes += len(piece)
 
     def _finish(self) -> None:
+        """Pass the complete response to `on_answer`. Close the connection first if it cannot take another request."""
         parser = self._parser
         self._is_waiting = False
         expected = self._expected
-        if expected is not None and self._received != expected.length:
+        if expected is not None and self._received_bytes != expected.length:
             self._is_intact = False
         answer = Answer(
-            parser.status,
-            b"".join(self._kept),
-            self._received,
-            self._is_intact,
-            parser.header(b"etag"),
-            parser.header(b"content-length"),
+            status=parser.status,
+            body=b"".join(self._kept_pieces),
+            length=self._received_bytes,
+            is_intact=self._is_intact,
+            etag=parser.header(b"etag"),
+            content_length=parser.header(b"content-length"),
         )
-        if not parser.keeps_alive or self._rest:
-            self.close()  # after an early refusal the rest of the body would be taken for a request
+        # After an early error response, the server would read the unsent part of the body as the next request.
+        if not parser.keeps_alive or self._unsent:
+            self.close()
         self._on_answer(answer)
 
 

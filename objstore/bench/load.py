@@ -25,10 +25,14 @@ from objstore.model.instant import Clock
 __all__ = ["Limits", "LoadResult", "run_load"]
 
 _STALL_S: Final = 30.0
+"""A request fails if no byte moves for this long, so that a hung server cannot stop the run."""
 _TICK_S: Final = 0.2
+"""The interval between two progress reports, and between two checks for stalled requests."""
 _CONNECT_ATTEMPTS_MAX: Final = 5
 _BACK_OFF_S: Final = 0.05
+"""The base of the pause before a reconnect, which doubles with each attempt."""
 _ERROR_KINDS_MAX: Final = 100
+"""Bounds the memory for error messages, which can all differ."""
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -107,18 +111,20 @@ class _Run:
         self.result = LoadResult(array("d"))
         self.group: asyncio.TaskGroup
         self.fault: Exception | None = None
+        """An unexpected exception from a script. It ends the run, and `run_load` raises it."""
         self._make_script = make_script
         self._limits = limits
-        self._issued = 0
-        self._active = 0
-        self._began_s = self.deadline_s = 0.0
+        self._started_operations = 0
+        self._active_clients = 0
+        self._began_s = 0.0
+        self.deadline_s = 0.0
         self._ended = asyncio.Event()
 
     def begin(self, clients: list[_Client]) -> None:
         """Start the clock and every client."""
         self._began_s = perf_counter()
         self.deadline_s = self._began_s + self._limits.duration_s
-        self._active = len(clients)
+        self._active_clients = len(clients)
         for client in clients:
             client.begin(self._began_s)
 
@@ -127,22 +133,24 @@ class _Run:
         limits = self._limits
         if now_s >= self.deadline_s or self.fault is not None:
             return None
-        if limits.operations_max is not None and self._issued >= limits.operations_max:
+        if limits.operations_max is not None and self._started_operations >= limits.operations_max:
             return None
         if limits.bytes_max is not None and self.result.moved_bytes >= limits.bytes_max:
             return None
-        self._issued += 1
+        self._started_operations += 1
         return self._make_script()
 
     def count_error(self, text: str) -> None:
         """Count a failed operation by its message. After 100 distinct messages, the rest share one counter."""
         errors = self.result.errors
-        errors[text if text in errors or len(errors) < _ERROR_KINDS_MAX else "others"] += 1
+        if text not in errors and len(errors) >= _ERROR_KINDS_MAX:
+            text = "others"
+        errors[text] += 1
 
     def client_ended(self) -> None:
         """Record that a client has finished. The last one ends the run."""
-        self._active -= 1
-        if not self._active:
+        self._active_clients -= 1
+        if not self._active_clients:
             self.result.elapsed_s = perf_counter() - self._began_s
             self._ended.set()
 
@@ -164,14 +172,14 @@ class _Run:
 class _Client:
     """One connection, one operation at a time."""
 
-    __slots__ = ("_began_s", "_connection", "_fruitless", "_run", "_script")
+    __slots__ = ("_began_s", "_connection", "_run", "_script", "_silent_connections")
 
     def __init__(self, run: _Run) -> None:
         self._run = run
         self._connection: Connection | None = None
         self._script: Script | None = None
         self._began_s = 0.0
-        self._fruitless = 0
+        self._silent_connections = 0
         """Consecutive connections that got no response."""
 
     async def connect(self) -> bool:
@@ -182,7 +190,7 @@ class _Client:
                 await asyncio.sleep(_BACK_OFF_S * 2**attempt)
             try:
                 self._connection = await open_connection(
-                    run.target, run.signer, on_answer=self._answered, on_lost=self._lost
+                    run.target, run.signer, on_answer=self._on_answer, on_lost=self._on_lost
                 )
             except OSError as error:
                 run.count_error(f"cannot connect: {str(error) or type(error).__name__}")
@@ -197,7 +205,7 @@ class _Client:
             self._run.client_ended()
             return
         if not connection.is_usable:
-            self._run.group.create_task(self._begin_again())
+            self._run.group.create_task(self._reconnect())
             return
         script = self._run.next_script(now_s)
         if script is None:
@@ -219,26 +227,29 @@ class _Client:
         if self._connection is not None:
             self._connection.close()
 
-    async def _begin_again(self) -> None:
+    async def _reconnect(self) -> None:
+        """Replace a closed connection and go on. End the client if time is up, or if too many connections got no response."""
         run = self._run
         run.result.reconnects += 1
-        self._fruitless += 1
-        if self._fruitless > _CONNECT_ATTEMPTS_MAX:
+        self._silent_connections += 1
+        if self._silent_connections > _CONNECT_ATTEMPTS_MAX:
             run.client_ended()
             return
-        if self._fruitless > 1:
-            await asyncio.sleep(_BACK_OFF_S * 2**self._fruitless)
+        if self._silent_connections > 1:
+            await asyncio.sleep(_BACK_OFF_S * 2**self._silent_connections)
         if perf_counter() < run.deadline_s and await self.connect():
             self.begin(perf_counter())
         else:
             run.client_ended()
 
-    def _answered(self, answer: Answer) -> None:
-        self._fruitless = 0
+    def _on_answer(self, answer: Answer) -> None:
+        self._silent_connections = 0
         self._step(answer)
 
     def _step(self, answer: Answer | None) -> None:
-        script, connection = self._script, self._connection
+        """Pass a response to the script, or None to start it, and send its next request. At its end, record the operation."""
+        script = self._script
+        connection = self._connection
         if script is None or connection is None:
             return
         try:
@@ -252,16 +263,17 @@ class _Client:
         except OperationFailed as failure:
             self._run.count_error(str(failure))
             self.begin(perf_counter())
-        except Exception as error:  # noqa: BLE001 - our own fault: it ends the run and is raised there
+        except Exception as error:  # noqa: BLE001 - a bug in the script, which `run_load` raises
             self._run.fault = error
             self._run.client_ended()
         else:
             if connection.is_usable:
                 connection.send(request)
             else:
-                self._lost("connection closed during an operation")
+                self._on_lost("connection closed during an operation")
 
-    def _lost(self, reason: str) -> None:
+    def _on_lost(self, reason: str) -> None:
+        """Count the operation on a lost connection as failed, and go on to the next one."""
         self._script = None
         self._run.count_error(reason)
         self.begin(perf_counter())

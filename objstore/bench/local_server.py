@@ -25,7 +25,9 @@ __all__ = ["LocalServer", "free_port", "own_server", "serving"]
 _READY_DEADLINE_S: Final = 60.0
 _STOP_DEADLINE_S: Final = 30.0
 _POLL_S: Final = 0.02
+"""The pause between two readiness checks, which is also the resolution of `ready_after_s`."""
 _TAIL_CHARS: Final = 1_500
+"""How much of the end of the server's log an error shows."""
 
 
 class LocalServer(NamedTuple):
@@ -67,8 +69,11 @@ def own_server(
 def serving(data: Path, arguments: tuple[str, ...] = ()) -> Iterator[LocalServer]:
     """Run a server on `data`, which is not deleted and can be used again. Raises `StartupError`."""
     port = free_port()
-    access_key, secret_key = "objstore-bench", secrets.token_hex(16)
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("OBJSTORE_")}
+    access_key = "objstore-bench"
+    secret_key = secrets.token_hex(16)
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith("OBJSTORE_")
+    }
     environment |= {"OBJSTORE_ROOT_ACCESS_KEY": access_key, "OBJSTORE_ROOT_SECRET_KEY": secret_key}
     command = [sys.executable, "-P", "-m", "objstore.cli.main", "serve", str(data / "drive")]
     command += ["--address", f"127.0.0.1:{port}", "--console-address", "", *arguments]
@@ -87,12 +92,20 @@ def serving(data: Path, arguments: tuple[str, ...] = ()) -> Iterator[LocalServer
         endpoint = f"http://127.0.0.1:{port}"
         _wait_ready(process, endpoint, log_path)
         ready_after_s = time.monotonic() - began_s
-        yield LocalServer(endpoint, access_key, secret_key, data, process.pid, ready_after_s)
+        yield LocalServer(
+            endpoint=endpoint,
+            access_key=access_key,
+            secret_key=secret_key,
+            data=data,
+            pid=process.pid,
+            ready_after_s=ready_after_s,
+        )
     finally:
         _stop(process)
 
 
 def _wait_ready(process: subprocess.Popen[bytes], endpoint: str, log_path: Path) -> None:
+    """Poll the server until it is ready. Raises `StartupError` if it exits or takes too long."""
     deadline_s = time.monotonic() + _READY_DEADLINE_S
     while time.monotonic() < deadline_s:
         if process.poll() is not None:
@@ -100,13 +113,15 @@ def _wait_ready(process: subprocess.Popen[bytes], endpoint: str, log_path: Path)
             raise StartupError(
                 f"the temporary server exited with code {process.returncode}:\n{tail}"
             )
-        if ask_readiness(endpoint, timeout_s=1.0)[0]:
+        is_ready, _ = ask_readiness(endpoint, timeout_s=1.0)
+        if is_ready:
             return
         time.sleep(_POLL_S)
     raise StartupError(f"the temporary server was not ready after {_READY_DEADLINE_S:.0f} s")
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:
+    """Ask the server to shut down, and kill its process group if that takes too long."""
     if process.poll() is None:
         process.send_signal(signal.SIGTERM)
         try:
@@ -117,6 +132,7 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 
 
 def free_port() -> int:
+    """Return a loopback port that is unused at this moment. Nothing reserves it."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]

@@ -43,10 +43,10 @@ class ResponseParser:
     __slots__ = (
         "_head",
         "_is_bodiless",
-        "_left",
-        "_lower",
+        "_lowercase_head",
         "_on_body",
         "_pending",
+        "_remaining_bytes",
         "_state",
         "keeps_alive",
         "status",
@@ -56,8 +56,9 @@ class ResponseParser:
         self._on_body = on_body
         self._state = _State.DONE
         self._pending = b""
-        self._left = 0
-        self._head = self._lower = b""
+        self._remaining_bytes = 0
+        self._head = b""
+        self._lowercase_head = b""
         self._is_bodiless = False
         self.status = 0
         self.keeps_alive = True
@@ -72,7 +73,7 @@ class ResponseParser:
 
     def header(self, name: bytes) -> bytes:
         """Return the value of a header of the last head, or nothing; `name` in lower case."""
-        at = self._lower.find(b"\r\n" + name + b":")
+        at = self._lowercase_head.find(b"\r\n" + name + b":")
         if at < 0:
             return b""
         start = at + len(name) + 3
@@ -105,6 +106,7 @@ class ResponseParser:
         return False
 
     def _read_head(self, data: bytes | memoryview) -> bytes | memoryview:
+        """Collect the status line and the headers, and parse them once they are complete. Return the bytes after them."""
         gathered = self._pending + data if self._pending else bytes(data)
         end = gathered.find(b"\r\n\r\n")
         if end < 0:
@@ -116,13 +118,14 @@ class ResponseParser:
             return b""
         self._pending = b""
         self._head = gathered[: end + 2]
-        self._lower = self._head.lower()
+        self._lowercase_head = self._head.lower()
         self._read_status()
         if self.status >= 200:
             self._choose_body()
         return memoryview(gathered)[end + 4 :]
 
     def _read_status(self) -> None:
+        """Set `status` and `keeps_alive` from a complete head. Only HTTP/1.1 keeps a connection open by default."""
         head = self._head
         status = head[9:12]
         if not (head.startswith(b"HTTP/1.") and status.isdigit() and len(status) == 3):
@@ -134,6 +137,7 @@ class ResponseParser:
         )
 
     def _choose_body(self) -> None:
+        """Set the next state from the headers that say how the body ends."""
         if self._is_bodiless or self.status in _BODILESS:
             self._state = _State.DONE
             return
@@ -141,36 +145,39 @@ class ResponseParser:
         if length:
             if not length.isdigit():
                 raise MalformedAnswer(f"invalid Content-Length: {length!r}")
-            self._left = int(length)
-            self._state = _State.COUNTED if self._left else _State.DONE
+            self._remaining_bytes = int(length)
+            self._state = _State.COUNTED if self._remaining_bytes else _State.DONE
         elif self.header(b"transfer-encoding").lower() == b"chunked":
             self._state = _State.CHUNK_SIZE
         else:
             self._state = _State.UNTIL_CLOSE
 
     def _read_counted(self, data: bytes | memoryview) -> bytes | memoryview:
-        left = self._left
-        if len(data) <= left:
+        """Pass on bytes of a body whose length is known. Return any bytes after its end."""
+        remaining = self._remaining_bytes
+        if len(data) <= remaining:
             self._on_body(data)
-            self._left = left - len(data)
-            if not self._left:
+            self._remaining_bytes = remaining - len(data)
+            if not self._remaining_bytes:
                 self._state = _State.DONE
             return b""
-        self._on_body(data[:left])
+        self._on_body(data[:remaining])
         self._state = _State.DONE
-        return data[left:]
+        return data[remaining:]
 
     def _read_chunked(self, data: bytes | memoryview) -> bytes | memoryview:
+        """Consume the data of one chunk, or one line of a chunked body. Return the bytes after that."""
         if self._state is _State.CHUNK:
-            piece = data[: self._left]
+            piece = data[: self._remaining_bytes]
             self._on_body(piece)
-            self._left -= len(piece)
-            if not self._left:
+            self._remaining_bytes -= len(piece)
+            if not self._remaining_bytes:
                 self._state = _State.CHUNK_END
             return data[len(piece) :]
         return self._read_line(data)
 
     def _read_line(self, data: bytes | memoryview) -> bytes | memoryview:
+        """Collect one line of a chunked body, and process it once it is complete. Return the bytes after it."""
         gathered = self._pending + bytes(data)
         end = gathered.find(b"\r\n")
         if end < 0:
@@ -183,12 +190,13 @@ class ResponseParser:
         return memoryview(gathered)[end + 2 :]
 
     def _take_line(self, line: bytes) -> None:
+        """Process a line of a chunked body: a chunk's size, the empty line after its data, or a line of the trailer."""
         if self._state is _State.CHUNK_SIZE:
             try:
-                self._left = int(line.partition(b";")[0], 16)
+                self._remaining_bytes = int(line.partition(b";")[0], 16)
             except ValueError as error:
                 raise MalformedAnswer(f"invalid chunk size: {line[:20]!r}") from error
-            self._state = _State.CHUNK if self._left else _State.TRAILER
+            self._state = _State.CHUNK if self._remaining_bytes else _State.TRAILER
         elif self._state is _State.CHUNK_END:
             if line:
                 raise MalformedAnswer(f"expected the end of a chunk, found {line[:20]!r}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -12,8 +12,6 @@ from objstore.bench.load import LoadResult
 from objstore.bench.units import render_size
 
 __all__ = ["Figures", "figures_of", "percentile"]
-
-_PERCENTS: Final = (50.0, 90.0, 99.0)
 
 
 class Figures(msgspec.Struct, frozen=True):
@@ -54,9 +52,13 @@ def percentile(ordered: Sequence[float], percent: float) -> float:
 def figures_of(
     result: LoadResult, *, case: str, size_bytes: int, concurrency: int, processes: int
 ) -> Figures:
+    """Compute the rates and latency percentiles of one measurement."""
     ordered = sorted(result.latencies_s)
     seconds = result.elapsed_s
-    at_50, at_90, at_99 = (round(percentile(ordered, percent) * 1e3, 3) for percent in _PERCENTS)
+
+    def latency_ms(percent: float) -> float:
+        return round(percentile(ordered, percent) * 1e3, 3)
+
     return Figures(
         case=case,
         size_bytes=size_bytes,
@@ -66,10 +68,10 @@ def figures_of(
         seconds=round(seconds, 3),
         requests_per_s=round(len(ordered) / seconds, 2) if seconds else 0.0,
         mb_per_s=round(result.moved_bytes / seconds / 1e6, 2) if seconds else 0.0,
-        p50_ms=at_50,
-        p90_ms=at_90,
-        p99_ms=at_99,
-        max_ms=round(ordered[-1] * 1e3, 3) if ordered else 0.0,
+        p50_ms=latency_ms(50),
+        p90_ms=latency_ms(90),
+        p99_ms=latency_ms(99),
+        max_ms=latency_ms(100),
         errors=result.errors.total(),
         error_kinds=dict(result.errors),
         reconnects=result.reconnects,

@@ -30,16 +30,22 @@ __all__ = ["Measurement", "Plan", "Screen", "measurements", "run_plan"]
 
 WRITTEN_BYTES_MAX: Final = 4 * GIB
 """A write case stops after this many bytes, so that a fast server does not fill its drive."""
-_TIDY_BYTES: Final = 256 * MIB
+_CLEAR_ABOVE_BYTES: Final = 256 * MIB
+"""A measurement that has written more than this deletes its objects at once, so that they do not add up."""
 _READ_BYTES: Final = 256 * MIB
+"""The total size of the objects that a read case prepares by default, within the next two limits on their number."""
 _READ_OBJECTS_MIN: Final = 4
 _READ_OBJECTS_MAX: Final = 1_000
 _LIST_OBJECTS: Final = 10_000
 _LIST_OBJECT_BYTES: Final = 16
 _FILL_CLIENTS: Final = 16
+"""The number of clients that prepare objects."""
 _FILL_CLIENTS_LARGE: Final = 4
+"""The same for objects of `_FILL_LARGE_BYTES` and more."""
+_FILL_LARGE_BYTES: Final = 8 * MIB
 _FILL_DEADLINE_S: Final = 600.0
 _START_DELAY_S: Final = 0.5
+"""The time for all worker processes to receive their shares and connect, before their common start."""
 _HASHED_BYTES_PER_S: Final = 100 * MIB
 """A conservative estimate, which gives all processes time to generate bodies before their common start."""
 
@@ -115,22 +121,24 @@ async def run_plan(plan: Plan, screen: Screen) -> list[Figures]:
 
 @contextlib.asynccontextmanager
 async def _place(store: Store, plan: Plan) -> AsyncIterator[Place]:
+    """Provide the run's bucket and prefix for a block. Afterwards delete what the run wrote, unless the plan keeps it."""
     place = await store.make_place(plan.bucket, plan.run_id)
     try:
         yield place
     finally:
         if not plan.keeps:
-            await _tidy(store, place)
+            await _remove_place(store, place)
 
 
-async def _tidy(store: Store, place: Place) -> None:
+async def _remove_place(store: Store, place: Place) -> None:
+    """Delete what the run wrote. If that fails, raise a `StartupError` that says where the objects remain."""
     try:
         await store.remove_place(place)
-    except StartupError as refusal:
+    except StartupError as error:
         raise StartupError(
-            f"{refusal.causes[0]}\nNot deleted: the objects with prefix {place.prefix} in bucket {place.bucket}",
-            next_step=refusal.next_step,
-        ) from refusal
+            f"{error.causes[0]}\nNot deleted: the objects with prefix {place.prefix} in bucket {place.bucket}",
+            next_step=error.next_step,
+        ) from error
 
 
 class _Session:
@@ -151,23 +159,24 @@ class _Session:
         case, size, clients_count = measurement
         group, objects_count = await self._prepare(measurement)
         plan = self._plan
+        limits = Limits(
+            duration_s=plan.duration_s,
+            operations_max=plan.requests_max,
+            bytes_max=WRITTEN_BYTES_MAX if case.writes else None,
+        )
         share = Share(
-            plan.target,
-            case.name,
-            self._place.path(group),
-            size,
-            objects_count,
-            clients_count,
-            Limits(
-                plan.duration_s,
-                plan.requests_max,
-                WRITTEN_BYTES_MAX if case.writes else None,
-            ),
-            plan.is_signed,
-            case.workload,
+            target=plan.target,
+            case=case.name,
+            prefix=self._place.path(group),
+            size_bytes=size,
+            objects_count=objects_count,
+            clients_count=clients_count,
+            limits=limits,
+            is_signed=plan.is_signed,
+            workload=case.workload,
         )
         result = await self._run(share, measurement.title)
-        if case.writes and result.moved_bytes > _TIDY_BYTES and not plan.keeps:
+        if case.writes and result.moved_bytes > _CLEAR_ABOVE_BYTES and not plan.keeps:
             await self._store.clear(self._place, group)
         return figures_of(
             result,
@@ -178,6 +187,7 @@ class _Session:
         )
 
     async def _run(self, share: Share, title: str) -> LoadResult:
+        """Run a measurement in this process, or divide it among the worker processes if there are any."""
         progress = self._screen.progress(title, share.limits.duration_s)
         workers = self._workers
         if workers is None:
@@ -203,7 +213,7 @@ class _Session:
                 case,
                 group,
                 size,
-                clients_count=_FILL_CLIENTS if size < 8 * MIB else _FILL_CLIENTS_LARGE,
+                clients_count=_FILL_CLIENTS if size < _FILL_LARGE_BYTES else _FILL_CLIENTS_LARGE,
                 objects_count=wanted,
             )
         return group, self._prepared[group]
@@ -213,21 +223,20 @@ class _Session:
     ) -> int:
         """Write a given number of objects, or write for the duration of one measurement. Return how many were written."""
         plan = self._plan
-        limits = (
-            Limits(plan.duration_s, plan.requests_max, WRITTEN_BYTES_MAX)
-            if objects_count is None
-            else Limits(_FILL_DEADLINE_S, objects_count)
-        )
+        if objects_count is None:
+            limits = Limits(plan.duration_s, plan.requests_max, bytes_max=WRITTEN_BYTES_MAX)
+        else:
+            limits = Limits(_FILL_DEADLINE_S, operations_max=objects_count)
         share = Share(
-            plan.target,
-            "put",
-            self._place.path(group),
-            size,
-            0,
-            clients_count,
-            limits,
-            plan.is_signed,
-            case.workload,
+            target=plan.target,
+            case="put",
+            prefix=self._place.path(group),
+            size_bytes=size,
+            objects_count=0,
+            clients_count=clients_count,
+            limits=limits,
+            is_signed=plan.is_signed,
+            workload=case.workload,
         )
         what = "objects" if objects_count is None else f"{objects_count:,} x {render_size(size)}"
         result = await run_share(

@@ -21,6 +21,7 @@ from objstore.s3.signature.timestamps import format_basic
 __all__ = ["Credentials", "Signer"]
 
 _DATE_GOOD_FOR_S: Final = 1.0
+"""A signature's timestamp has whole seconds, so it is reused for one."""
 _HEAD: Final = (
     b"%b %b HTTP/1.1\r\n%b\r\n"
     b"authorization: AWS4-HMAC-SHA256 Credential=%b, SignedHeaders=%b, Signature=%b\r\n"
@@ -45,7 +46,10 @@ class Signer:
         self._host = host
         self._clock = clock
         self._good_until_s = float("-inf")
-        self._day = self._key = self._string_prefix = self._credential = b""
+        self._day = b""
+        self._key = b""
+        self._string_prefix = b""
+        self._credential = b""
         self._common: Headers = ()
 
     def head(self, request: Request, now_s: float) -> bytes:
@@ -78,6 +82,7 @@ class Signer:
         )
 
     def _renew(self, now_s: float) -> None:
+        """Recompute the parts of a signature that depend on the time, and the signing key if the day has changed."""
         moment = format_basic(self._clock.now())
         self._good_until_s = now_s + _DATE_GOOD_FOR_S
         credentials = self._credentials

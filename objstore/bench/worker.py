@@ -43,8 +43,10 @@ class Share(msgspec.Struct, frozen=True):
     is_signed: bool = True
     workload: type[Workload] = Workload
     share: int = 0
+    """The index of this share among the `shares` of its measurement."""
     shares: int = 1
     start_at_s: float = 0.0
+    """The reading of `perf_counter` at which all shares begin."""
 
 
 def split(share: Share, processes: int) -> list[Share]:
@@ -81,7 +83,7 @@ async def run_share(share: Share, progress: Progress | None = None) -> LoadResul
     )
     return await run_load(
         share.target,
-        _maker(share, load),
+        _script_factory(share, load),
         clients_count=share.clients_count,
         limits=share.limits,
         clock=SystemClock(),
@@ -104,10 +106,10 @@ async def run_shares(
         if progress is not None:
             progress(max(0.0, now_s - start_at_s), 0, 0)
     results = pending.get()
-    whole: LoadResult = results[0]
+    total: LoadResult = results[0]
     for other in results[1:]:
-        whole.add(other)
-    return whole
+        total.add(other)
+    return total
 
 
 @contextmanager
@@ -130,26 +132,30 @@ def _run_in_worker(share: Share) -> LoadResult:
         return runner.run(run_share(share))
 
 
-def _maker(share: Share, load: Workload) -> Callable[[], Script | None]:
+def _script_factory(share: Share, load: Workload) -> Callable[[], Script | None]:
+    """Return a function that gives the share's next operation, or None once a case has used up this share's objects."""
     case = CASES[share.case]
     if not case.needs.is_used_up:
         return lambda: case.script(load)
-    mine = range(share.share, share.objects_count, share.shares)
-    left = len(mine)
+    # The shares take the prepared objects in turn.
+    remaining_objects = len(range(share.share, share.objects_count, share.shares))
 
-    def make() -> Script | None:
-        nonlocal left
-        if not left:
+    def next_script() -> Script | None:
+        nonlocal remaining_objects
+        if not remaining_objects:
             return None
-        left -= 1
+        remaining_objects -= 1
         return case.script(load)
 
-    return make
+    return next_script
 
 
-def _part(whole: int, index: int, parts: int) -> int:
-    return whole // parts + (index < whole % parts)
+def _part(total: int, index: int, parts: int) -> int:
+    """Return the size of the part at `index` when `total` is divided evenly. The first parts take the remainder."""
+    size, remainder = divmod(total, parts)
+    return size + 1 if index < remainder else size
 
 
-def _optional_part(whole: int | None, index: int, parts: int) -> int | None:
-    return None if whole is None else _part(whole, index, parts)
+def _optional_part(total: int | None, index: int, parts: int) -> int | None:
+    """Divide a limit like `_part`. None means no limit, and stays None."""
+    return None if total is None else _part(total, index, parts)

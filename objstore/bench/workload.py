@@ -45,8 +45,11 @@ class Workload:
         self.objects_count = objects_count
         """Prepared objects below the prefix."""
         self.numbers: Iterator[int] = count(share, shares)
+        """The object numbers of this process. All processes take turns in one sequence."""
         self.turns: Iterator[int] = count()
+        """Counts this process's operations, to choose the next one of a mix."""
         self.written: list[int] = []
+        """The objects that a mix has written in this process, and has not deleted yet."""
 
     def path(self, number: int) -> bytes:
         return b"%b%09d" % (self.prefix, number)
@@ -99,7 +102,8 @@ class SdkWorkload(Workload):
 
     def size(self, number: int) -> int:
         """Return one of several evenly spaced sizes, up to the size of the bodies. It is never 0, so that ranges are valid."""
-        largest, variants = self.bodies.size_bytes, self.bodies.variants
+        largest = self.bodies.size_bytes
+        variants = self.bodies.variants
         return max(1, largest - largest * (number % variants) // variants)
 
     def upload(self, number: int) -> Request:
@@ -122,12 +126,14 @@ class SdkWorkload(Workload):
         signed = self._sdk_headers()
         if method == b"GET":
             signed += ((b"x-amz-checksum-mode", b"ENABLED"),)
-        path, query = self.path(number), _OPERATION_QUERIES.get(method, b"")
+        path = self.path(number)
+        query = _OPERATION_QUERIES.get(method, b"")
         return Request(
             method, path, query, headers=headers, expected=expected, signed_headers=signed
         )
 
     def _sdk_headers(self) -> Headers:
+        """Return the headers that an AWS SDK adds to every request, with a new invocation ID."""
         invocation = uuid.UUID(int=_scrambled(next(self._invocations)))
         return (
             (b"accept-encoding", b"identity"),
@@ -136,6 +142,7 @@ class SdkWorkload(Workload):
         )
 
     def _payload(self, number: int) -> _Payload:
+        """Encode one variant of the body: signed with a checksum header if its number is even, and otherwise `aws-chunked`."""
         size = self.size(number)
         data = self.bodies.window(number, 0, size)
         checksum = base64.b64encode(zlib.crc32(data).to_bytes(4))
@@ -143,9 +150,12 @@ class SdkWorkload(Workload):
         if self.bodies.is_signed and number % 2 == 0:
             payload_hash = self.bodies.hash_of(number, 0, size)
             return _Payload(data, payload_hash, (algorithm, (b"x-amz-checksum-crc32", checksum)))
-        chunks = (data[at : at + _CHUNK_BYTES] for at in range(0, size, _CHUNK_BYTES))
-        pieces = [piece for chunk in chunks for piece in (b"%x\r\n" % len(chunk), chunk, b"\r\n")]
-        body = b"".join((*pieces, b"0\r\nx-amz-checksum-crc32:%b\r\n\r\n" % checksum))
+        pieces: list[bytes | memoryview] = []
+        for start in range(0, size, _CHUNK_BYTES):
+            chunk = data[start : start + _CHUNK_BYTES]
+            pieces += [b"%x\r\n" % len(chunk), chunk, b"\r\n"]
+        pieces.append(b"0\r\nx-amz-checksum-crc32:%b\r\n\r\n" % checksum)
+        body = b"".join(pieces)
         headers = (
             algorithm,
             (b"content-encoding", b"aws-chunked"),
@@ -156,4 +166,5 @@ class SdkWorkload(Workload):
 
 
 def _scrambled(number: int) -> int:
+    """Return a 64-bit number that looks random, and that no other 64-bit number is mapped to."""
     return number * _SCRAMBLE % 2**64

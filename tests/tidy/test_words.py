@@ -65,8 +65,6 @@ OLDER_PROSE = tuple(
             "node_management/",
             "health/",
             "etcd/",
-            "minio_takeover/",
-            "bench/",
         ),
         *("model/", "observability/", "rpc/", "s3/", "server/", "service/", "testing/"),
     )

@@ -1,4 +1,4 @@
-"""The benchmark `objstore-node bench`: measures any S3 endpoint with a low-overhead load generator.
+"""The options and the output of `objstore-node bench`. The load generator is `objstore.bench`.
 
 This package imports nothing: the command line imports `command` for its help, and that imports the rest when it runs.
 """

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from objstore.bench import local_server as own_server
 from objstore.bench.cases import CASES
 from objstore.bench.load import LoadResult
 from objstore.bench.machine import cpu_model, file_system
@@ -17,7 +18,6 @@ from objstore.bench.session import Plan, default_keys, measurements
 from objstore.bench.signer import Credentials
 from objstore.bench.target import Target, parse_endpoint
 from objstore.cli.bench import command
-from objstore.cli.bench import local_server as own_server
 from objstore.cli.bench.screen import Terminal, heading
 from objstore.config.settings import Secret
 from objstore.model.limits import GIB, KIB, MIB
