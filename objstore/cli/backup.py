@@ -193,7 +193,8 @@ def backup(  # noqa: PLR0913 - one for each option
             "Pass either the directories of a standalone store or a cluster node. For a cluster, omit the directories."
         )
     _prepare_process()
-    began_s, line = time.monotonic(), ProgressLine("saved", is_logged=logs_progress)
+    began_s = time.monotonic()
+    line = ProgressLine("saved", is_logged=logs_progress)
     kept = 0 if trial_restore else keep or 0
     request = Request(to, kept, verify_percent, excluded_buckets, line.show, line.show_catalog)
     store: StandaloneStore | ClusterStore = ClusterStore(partial(_find_cluster, given, config))

@@ -64,20 +64,23 @@ class ProgressLine:
         self._draw_at_s = self._log_at_s = 0.0
 
     def show(self, done: int, total: int, copied_bytes: int) -> None:
-        if (left := self._left(self._verb, done, total)) is not None:
+        time_left = self._time_left(self._verb, done, total)
+        if time_left is not None:
             share = f" ({done / total:.0%})" if total else ""
             size = f", {copied_bytes / 1e6:,.0f} MB copied" if copied_bytes else ""
-            self._draw(f"{self._verb} {done:,} of {total:,} shards{share}{size}{left}")
+            self._draw(f"{self._verb} {done:,} of {total:,} shards{share}{size}{time_left}")
 
     def show_catalog(self, step: str, done: int, total: int) -> None:
-        if (left := self._left(step, done, total)) is not None:
-            self._draw(f"{step}: {done / total:.0%}{left}" if total else step)
+        time_left = self._time_left(step, done, total)
+        if time_left is not None:
+            self._draw(f"{step}: {done / total:.0%}{time_left}" if total else step)
 
-    def _left(self, step: str, done: int, total: int) -> str | None:
+    def _time_left(self, step: str, done: int, total: int) -> str | None:
         """Return the text for the remaining time of a step, or None if it is too early for another line."""
         now_s = time.monotonic()
         if step != self._step:
-            self._step, self._samples = step, deque([(now_s, done)], _RATE_SAMPLES)
+            self._step = step
+            self._samples = deque([(now_s, done)], _RATE_SAMPLES)
         elif now_s < self._draw_at_s:
             return None
         self._draw_at_s = now_s + _DRAW_S

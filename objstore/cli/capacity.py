@@ -40,7 +40,8 @@ Examples:
 
 def _size(text: str) -> int:
     try:
-        if 10**8 <= (size := parse_size(text)) <= 10**15:
+        size = parse_size(text)
+        if 10**8 <= size <= 10**15:
             return size
     except ValueError:
         pass
@@ -143,9 +144,11 @@ def _lines(choices: Sequence[Choice]) -> Iterator[str]:
             continue
         yield f"{title}: {scheme_text(one.scheme)}, {one.bytes_per_byte:.2f} bytes on disk per byte"
         yield f"  Usable:         {_both(one.capacity.usable_bytes)}"
-        if (empty := 1 - one.capacity.utilization) > _EMPTY_MAX:
+        empty = 1 - one.capacity.utilization
+        if empty > _EMPTY_MAX:
             yield f"                  {empty:.0%} of the raw space stays empty when {one.capacity.first_full[0]} is full"
-        small, medium = one.protection.small_bytes_per_byte, one.protection.medium_bytes_per_byte
+        small = one.protection.small_bytes_per_byte
+        medium = one.protection.medium_bytes_per_byte
         yield f"  Small objects:  {small:.2f} bytes per byte up to 128 KiB, {medium:.2f} up to 512 KiB"
         yield f"  Data survives:  {_survived(one.survives)}"
         yield f"  Lost drives:    {one.protection.text()}"
@@ -161,11 +164,16 @@ def _lines(choices: Sequence[Choice]) -> Iterator[str]:
 
 
 def _survived(limits: LossLimits) -> str:
+    """Describe the losses that the data survives, and the next larger ones that it does not."""
     counts = {"zone": limits.zones, "node": limits.nodes, "drive": limits.drives}
     losses = {kind: counted(one.count, kind) for kind, one in counts.items() if one and one.count}
     is_one_node = limits.nodes is not None and limits.nodes.count == 1
     if is_one_node and limits.drives_after_node and limits.drives_after_node.count > 0:
         losses["node"] += f" and then {counted(limits.drives_after_node.count, 'drive')}"
     text = f"the loss of any {', or '.join(losses.values())}" if losses else "no drive failure"
-    fatal = ["two nodes"] * is_one_node + ["a zone"] * bool(limits.zones and "zone" not in losses)
+    fatal = []
+    if is_one_node:
+        fatal.append("two nodes")
+    if limits.zones and "zone" not in losses:
+        fatal.append("a zone")
     return text + (f"; NOT of {' or '.join(fatal)}" if fatal else "")

@@ -45,4 +45,4 @@ async def clock(client: api.Client, *, accepts: bool, is_json: bool) -> int:
         f"{one} did not respond. Repeat the command when it is online." for one in status.silent
     )
     echo_response(status, lines, is_json=is_json)
-    return int(bool(status.problem or status.silent))
+    return 1 if status.problem or status.silent else 0

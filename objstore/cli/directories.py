@@ -152,7 +152,8 @@ def _read_from_device(directory: Path) -> None:
 
 def _find_hung(directories: Sequence[Path]) -> list[Path]:
     """Return the directories that do not respond within the time that a sleeping disk needs."""
-    begun_s, probes = monotonic(), dict[Path, subprocess.Popen[bytes]]()
+    begun_s = monotonic()
+    probes = dict[Path, subprocess.Popen[bytes]]()
     try:
         for directory in dict.fromkeys(directories):
             with suppress(OSError, ValueError):  # A limit on processes, or an invalid path.

@@ -222,7 +222,8 @@ def _options(sources: tuple[str, ...], to: str, given: dict[str, Any]) -> Import
         raise click.UsageError(
             "set DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY to the destination's root keys"
         )
-    region, chain = given.pop("source_region"), _source_chain(given)
+    region = given.pop("source_region")
+    chain = _source_chain(given)
     if drives := _drives(sources, destination, given):
         return ImportOptions(source=drives, destination=destination, **given)
     source = sources[0]
@@ -283,7 +284,8 @@ def _drives(sources: tuple[str, ...], to: Location, given: dict[str, Any]) -> Mi
 
 def _source_chain(given: dict[str, Any]) -> ProviderChain | None:
     """Take the credential options. Without any, the chain is optional, and SOURCE_ACCESS_KEY comes before it."""
-    profile, metadata = given.pop("source_profile") or "", given.pop("source_instance_metadata")
+    profile = given.pop("source_profile") or ""
+    metadata = given.pop("source_instance_metadata")
     if not given.pop("source_anonymous"):
         return ProviderChain(
             profile=profile, instance_metadata=metadata, optional=not (profile or metadata)
@@ -359,7 +361,9 @@ class _Display:
 
     def summarize(self, *, has_file: bool) -> None:
         show_progress()
-        options, report, progress = self._options, self.report, self.report.progress
+        options = self._options
+        report = self.report
+        progress = self.report.progress
         copied = f"{progress.versions_copied:,} versions ({format_size(progress.bytes_copied)})"
         if options.verify:
             echo(f"Verified {report.verified:,} versions.")
@@ -401,7 +405,8 @@ class _Display:
             )
 
     def _line(self) -> str:
-        report, progress = self.report, self.report.progress
+        report = self.report
+        progress = self.report.progress
         done = report.verified if self._options.verify else progress.versions_copied
         left = f"{progress.versions_left:,} left ({format_size(progress.bytes_left)})"
         parts = [f"{report.state}: {done:,} versions", left if progress.is_listed else "listing"]

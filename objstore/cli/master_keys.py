@@ -118,7 +118,7 @@ async def status(client: api.Client, *, waits: bool, is_json: bool) -> int:
         state = await _wait(client, state)
     problems = [f"Problem: {with_store(text)}" for text in dict.fromkeys(_problems(state)) if text]
     echo_response(state, [*_status_lines(state), *problems], is_json=is_json)
-    return int(bool(problems))
+    return 1 if problems else 0
 
 
 async def _state(client: api.Client) -> api.MasterKeys:
@@ -139,8 +139,9 @@ async def _follow_rewrap(client: api.Client, *, is_json: bool) -> int:
         count = counted(run.rewrapped, "data key")
         echo(f"The rewrap job has ended: {count} rewrapped.", err=is_json)
         return 0
-    for text in filter(None, dict.fromkeys(_problems(state))):
-        echo(f"Problem: {with_store(text)}", err=True)
+    for text in dict.fromkeys(_problems(state)):
+        if text:
+            echo(f"Problem: {with_store(text)}", err=True)
     if run.is_running:
         echo("The rewrap job continues when the server starts.", err=True)
     return 1

@@ -153,24 +153,26 @@ peer_options: Final = option_group(
 def hidden_alias(command: click.Command, name: str) -> click.Command:
     """Keep the released name of a renamed command working. Help and shell completion do not list it."""
     alias = copy(command)
-    alias.name, alias.hidden = name, True
+    alias.name = name
+    alias.hidden = True
     return alias
 
 
 def hidden_flag(command: click.Command, flag: str, former: str) -> None:
     """Keep the released name of a renamed option working. Both names fill the same parameter."""
     alias: Any = copy(next(option for option in command.params if flag in option.opts))
-    alias.opts, alias.hidden = [former], True
+    alias.opts = [former]
+    alias.hidden = True
     command.params.append(alias)
 
 
 def expand_ranges(paths: Iterable[str | Path]) -> list[Path]:
     """Expand MinIO's ranges, such as `/mnt/disk{1...4}`."""
+    expanded = []
     try:
-        return [
-            Path(one)
-            for text in map(str, paths)
-            for one in (expand(text) if "..." in text else [text])
-        ]
+        for text in map(str, paths):
+            names = expand(text) if "..." in text else [text]
+            expanded += [Path(name) for name in names]
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+    return expanded

@@ -146,7 +146,8 @@ def restore(  # noqa: PLR0913 - one for each option
 
     if prefix and not buckets:
         raise click.UsageError("--prefix needs --bucket.")
-    dirs, catalog_dirs = tuple(expand_ranges(dirs)), tuple(expand_ranges(catalog_dirs))
+    dirs = tuple(expand_ranges(dirs))
+    catalog_dirs = tuple(expand_ranges(catalog_dirs))
     configure_logs(LogSettings(log_level="error"))  # The move of a catalog logs its rings.
     line = ProgressLine("restored", is_logged=logs_progress)
     try:
@@ -235,7 +236,8 @@ def _most_on_one_filesystem(dirs: Sequence[Path]) -> int:
 
 
 def _survival_text(made: Restored, dirs: Sequence[Path]) -> str:
-    survival, sharing = made.survival, _most_on_one_filesystem(dirs)
+    survival = made.survival
+    sharing = _most_on_one_filesystem(dirs)
     if len(dirs) == 1:
         return "The store has one copy of everything, so it does not survive the loss of its drive."
     if not survival.drives:

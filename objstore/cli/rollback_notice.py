@@ -22,7 +22,8 @@ async def rollback_notice(
     try:
         yield
     finally:
-        if before and (after := await _level(read)) > before:
+        after = await _level(read) if before else 0
+        if after > before:
             echo(
                 f"The feature level rose from {before} to {after}, because the store now uses a new format. "
                 "You can no longer roll back to a release without that level.",

@@ -56,7 +56,8 @@ async def status(client: api.Client, *, wait: bool, is_json: bool) -> int:
         client.require_server("scrub", "scrub start --wait")
         found = await _wait(client, found)
     echo_response(found, _status_lines(found), is_json=is_json)
-    return int(bool(found.unrecoverable or (found.last and found.last.result == "incomplete")))
+    is_incomplete = found.last and found.last.result == "incomplete"
+    return 1 if found.unrecoverable or is_incomplete else 0
 
 
 @admin_command(
@@ -81,7 +82,7 @@ async def start(client: api.Client, bucket: str, *, wait: bool, is_json: bool) -
         echo("The server is stopped, so the pass starts with it. --wait runs it now.", err=True)
     echo_response(found, _status_lines(found), is_json=is_json)
     is_clean = found.last and found.last.result == "complete" and not found.last.unrecoverable
-    return int(wait and (found.state == "paused" or not is_clean))
+    return 1 if wait and (found.state == "paused" or not is_clean) else 0
 
 
 def _add_command(action: str, summary: str) -> None:
@@ -121,7 +122,7 @@ async def list_unrecoverable(client: api.Client, *, is_json: bool) -> int:
     elif not objects:
         lines = ["No unrecoverable objects."]
     echo_response({"objects": [row for _, row in objects]}, lines, is_json=is_json)
-    return int(bool(objects) or is_searching)
+    return 1 if objects or is_searching else 0
 
 
 @admin_command(
@@ -149,10 +150,14 @@ async def dismiss(client: api.Client, /, *, is_json: bool, **named: str) -> None
 
 async def _wait(client: api.Client, found: api.ScrubStatus) -> api.ScrubStatus:
     """Print the progress to stderr until the pass has ended or is paused, and return the final status."""
-    number, shown = found.current and found.current.number, ""
+    number = found.current.number if found.current else None
+    shown = ""
     while found.state == "running" and found.current and found.current.number == number:
-        if found.current.objects and (line := _progress(found.current)) != shown:
-            echo(shown := line, err=True)
+        if found.current.objects:
+            line = _progress(found.current)
+            if line != shown:
+                echo(line, err=True)
+                shown = line
         await asyncio.sleep(_POLL_S)
         found = await api.get(client, api.ScrubStatus, "scrub")
     return found

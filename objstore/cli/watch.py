@@ -72,7 +72,8 @@ async def watch(
         "versions": json.dumps(options["versions"]),
         "wait": str(0 if once else _WAIT_S),
     }
-    path, exit_code = f"buckets/{quote(bucket, safe='')}/changes", 0
+    path = f"buckets/{quote(bucket, safe='')}/changes"
+    exit_code = 0
     while True:
         page = await _poll(client, path, {**query, "token": token}, retries=not once)
         _print(page, is_json=is_json)

@@ -22,19 +22,26 @@ _OFFLINE_STEP: Final = (
 
 
 async def walk_cluster(node: Client, show_progress: Callable[[str], object]) -> StoreCheck:
-    result, drives, findings = StoreCheck([]), dict[str, CheckedDirectory](), Counter[str]()
-    request, partitions = CheckRequest(), 1
+    """Have a node verify the whole cluster, one slice of a partition at a time, and return the combined result.
+
+    `show_progress` gets a line after each slice, and an empty one at the end.
+    """
+    result = StoreCheck([])
+    drives: dict[str, CheckedDirectory] = {}
+    findings: Counter[str] = Counter()
+    request = CheckRequest()
+    partitions = 1  # The first response has the real number.
     while request.partition < partitions:
-        seen = await SLICE.call(node, request)
-        partitions = seen.partitions
-        _add(result, drives, seen)
-        if seen.agreement:
-            result.partitions[Agreement(seen.agreement)] += 1
-        if seen.finding:
-            findings[f"{seen.agreement} ({seen.finding})"] += 1
-        request = CheckRequest(
-            request.partition if seen.after else PartitionId(request.partition + 1), seen.after
-        )
+        checked = await SLICE.call(node, request)
+        partitions = checked.partitions
+        _add(result, drives, checked)
+        if checked.agreement:
+            result.partitions[Agreement(checked.agreement)] += 1
+        if checked.finding:
+            findings[f"{checked.agreement} ({checked.finding})"] += 1
+        # `after` is the position at which the same partition continues. It is empty at the partition's end.
+        next_partition = request.partition if checked.after else PartitionId(request.partition + 1)
+        request = CheckRequest(next_partition, checked.after)
         shards = sum(drive.shards for drive in drives.values())
         show_progress(f"{request.partition} of {partitions} partitions, {shards:,} shards verified")
     show_progress("")
@@ -45,10 +52,11 @@ async def walk_cluster(node: Client, show_progress: Callable[[str], object]) -> 
     return result
 
 
-def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], seen: SeenSlice) -> None:
-    for place, found in seen.drives.items():
-        drives.setdefault(place, CheckedDirectory(directory=Path(place))).add(found)
-    named = seen.unreadable[: OBJECTS_NAMED_MAX - len(result.unreadable)]
+def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], checked: SeenSlice) -> None:
+    """Add the findings of one slice to the totals. Beyond a limit, unreadable objects are counted instead of named."""
+    for place, drive_findings in checked.drives.items():
+        drives.setdefault(place, CheckedDirectory(directory=Path(place))).add(drive_findings)
+    named = checked.unreadable[: OBJECTS_NAMED_MAX - len(result.unreadable)]
     result.unreadable += named
-    result.more_unreadable += len(seen.unreadable) - len(named)
-    result.superseded += seen.superseded
+    result.more_unreadable += len(checked.unreadable) - len(named)
+    result.superseded += checked.superseded

@@ -41,6 +41,7 @@ from objstore.runtime.tasks import background, gather
 __all__ = ["RemoteCluster"]
 
 ATTEMPTS: Final = 120
+"""How many times a step is tried, with `RETRY_S` in between, while no node can serve it."""
 CUTS_MAX: Final = 20
 """How many cuts may fail before the partitions are read one by one."""
 RETRY_S: Final = 0.5
@@ -100,6 +101,7 @@ class RemoteCluster:
         return ControlExport(saved.cluster, content, files, [warning] if warning else [])
 
     async def read_catalog(self, spool: Spool, partitions: Collection[PartitionId]) -> Reading:
+        """Read the catalog into `spool`, if possible as one cut, and return how it was read. Raises `StartupError`."""
         failures = 0
         for _ in range(ATTEMPTS):
             led, errors = await LED.broadcast(self._reachable(), None)
@@ -108,8 +110,10 @@ class RemoteCluster:
                     return await self._read_each(spool, partitions, Reading.OLD_NODES)
             elif await self._read_cut([peer for peer in led if led[peer]], spool):
                 return Reading.CUT
-            elif (failures := failures + 1) == CUTS_MAX:
-                break
+            else:
+                failures += 1
+                if failures == CUTS_MAX:
+                    break
             await self._pause()
         if not failures:
             what = f"no node serves partition {min(missing)} of the catalog"
@@ -131,14 +135,18 @@ class RemoteCluster:
 
     async def _read_cut(self, leaders: Sequence[Peer], spool: Spool) -> bool:
         """Take a cut (`objstore.metadata.nodes.export`), and read all its files at once. Return whether that worked."""
-        cut, is_read = os.urandom(8).hex(), False
+        cut = os.urandom(8).hex()
+        is_read = False
         spool.discard(*ALL_PARTITIONS)
         try:
             held = (await HOLD.broadcast(leaders, cut)).responses
             if sorted(chain(*held.values())) == list(ALL_PARTITIONS):
                 tokens, errors = await CUT.broadcast(held, cut)
                 if not errors:
-                    await gather(_drain(p, token, spool) for p in tokens for token in tokens[p])
+                    exports = []
+                    for peer, peer_tokens in tokens.items():
+                        exports += [_drain(peer, token, spool) for token in peer_tokens]
+                    await gather(exports)
                     is_read = True
         except ObjstoreError:
             pass  # If it persists, the export of single partitions names the cause.

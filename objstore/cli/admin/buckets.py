@@ -139,7 +139,7 @@ async def bucket_quota(client: api.Client, /, name: str, *, is_json: bool, **giv
 
 account: Final = command_group(
     "account",
-    "Manage accounts (tenants). Each account has its own buckets, users and policies.\n\nMost deployments need only the root "
+    "Manage accounts. Each account has its own buckets, users and policies.\n\nMost deployments need only the root "
     "account, with policies that give its users access to buckets.",
     "account add newspaper",
     "account list",
@@ -161,9 +161,11 @@ async def add_account(client: api.Client, name: str, *, is_json: bool) -> None:
 
 @admin_command(account, "list", "List accounts and their access keys.", "account list", reads=True)
 async def list_accounts(client: api.Client, *, is_json: bool) -> None:
-    accounts, lines = [], []
+    accounts = []
+    lines = []
     for found in await client.members("ListAccounts", "Accounts"):
-        name, account_id = found.findtext("Name", ""), found.findtext("Id")
+        name = found.findtext("Name", "")
+        account_id = found.findtext("Id")
         keys = [item.text or "" for item in found.iterfind("AccessKeyIds/member")]
         accounts.append({"name": name, "id": account_id, "access_keys": keys})
         lines.append(f"{name:<20} {account_id}  {' '.join(keys)}")

@@ -100,11 +100,12 @@ async def administration(
     dirs = settings.storage.dirs if dirs else ()
     if url is None and not _is_store(settings):
         _require_responding(settings)  # Nothing else shows which store is meant.
-    own = of_main_store(settings.storage.dirs)
-    keys = [] if profile is not None else stored_root_keys(settings.access, own)
+    main_store_dirs = of_main_store(settings.storage.dirs)
+    keys = [] if profile is not None else stored_root_keys(settings.access, main_store_dirs)
     if not keys and profile is None:
         access = replace(settings.access, **MinioVariables(os.environ).root_keys())
-        settings, keys = replace(settings, access=access), stored_root_keys(access, ())
+        settings = replace(settings, access=access)
+        keys = stored_root_keys(access, ())
     if not keys:
         if dirs and url is None:
             _require_store(settings)
@@ -136,6 +137,7 @@ async def administration(
 
 @asynccontextmanager
 async def _open_stopped(settings: Settings, *, is_reading: bool) -> AsyncIterator[AdminClient]:
+    """Open a stopped store in this process, and yield a client for it. Only errors are logged meanwhile."""
     configure_logs(replace(settings.log, log_level="error"))
     async with open_stopped_store(settings, is_reading=is_reading) as store:
 
@@ -189,26 +191,30 @@ async def _connect(
 async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
     """Return whether --data names a store other than the server's, such as a restored copy with the same root keys."""
     stores = _stores_in(dirs)
+    if not stores:
+        return False
     try:
-        if (
-            not stores
-            or (server := await client.api("GET", "cluster"))["cluster_id"] not in stores.values()
-        ):
-            return bool(stores)
+        server = await client.api("GET", "cluster")
     except (RequestError, OSError, http.client.HTTPException) as error:
         cause = f"the server does not say which store it has: {error}"
         if isinstance(error, RequestError) and error.code == "AccessDenied":
             cause = "these keys may not ask which store the server has"
         raise StartupError(cause, next_step="pass its endpoint with --url") from error
-    # A copy keeps the store's ID. The paths of a server in a container may not be visible here.
-    paths = [
-        Path(one["directory"].removeprefix(one.get("node", "")).lstrip())
-        for one in server["drives"]
+    if server["cluster_id"] not in stores.values():
+        return True
+    # A copy keeps the store's ID, so the paths decide. Those of a server in a container may not be visible here.
+    server_paths = [
+        Path(drive["directory"].removeprefix(drive.get("node", "")).lstrip())
+        for drive in server["drives"]
     ]
-    if any(given.absolute() in paths for given in stores):
+    if any(given.absolute() in server_paths for given in stores):
         return False
-    own = [path for path, store in _stores_in(reachable(paths)).items() if store in stores.values()]
-    return bool(own) and not any(one.samefile(given) for one in own for given in stores)
+    visible_stores = _stores_in(reachable(server_paths))
+    visible_paths = [path for path, store in visible_stores.items() if store in stores.values()]
+    for path in visible_paths:
+        if any(path.samefile(given) for given in stores):
+            return False
+    return bool(visible_paths)
 
 
 def _stores_in(dirs: Sequence[Path]) -> dict[Path, str]:
@@ -222,6 +228,7 @@ def _stores_in(dirs: Sequence[Path]) -> dict[Path, str]:
 
 
 def _connection_error(url: str, error: Exception, source: str = "") -> StartupError:
+    """Explain why a server could not be used. `source` names where the keys came from, and is empty for the root keys."""
     if next_step := tls_next_step(url, str(error)):
         return StartupError(f"{url} requires TLS", next_step=next_step)
     if isinstance(error, RequestError) and error.code in _BUSY:
@@ -247,6 +254,7 @@ def _connection_error(url: str, error: Exception, source: str = "") -> StartupEr
 
 
 def _no_root_keys(settings: Settings) -> StartupError:
+    """Return the error for missing root keys. If the directories are unreadable or hang, raise the error for that instead."""
     require_readable(settings.storage.dirs)
     if _is_store(settings):
         where = "root credentials not found: the server gets them from its settings, so they are not in the data directory"
@@ -254,7 +262,9 @@ def _no_root_keys(settings: Settings) -> StartupError:
     else:
         _require_responding(settings)
         shown = ", ".join(map(str, settings.storage.dirs))
-        where = "root credentials not found" + (shown and f", and there is no store in {shown}")
+        where = "root credentials not found"
+        if shown:
+            where += f", and there is no store in {shown}"
         step = (
             "pass the data directories with --data (`--data data` after `make run`) or the server's settings file with "
             f"--config, or set {_KEYS_IN_ENVIRONMENT}. A running server also accepts the AWS_* variables or --profile"
@@ -327,7 +337,8 @@ class AdminClient:
 
     def derived_secret(self, access_key: str) -> str:
         """Return a secret key that only the caller can compute again. The hash is slow, because its key may be a password."""
-        root, salt = self._keys.secret_key.reveal(), f"objstore derived secret {access_key}"
+        root = self._keys.secret_key.reveal()
+        salt = f"objstore derived secret {access_key}"
         return hashlib.pbkdf2_hmac("sha256", root.encode(), salt.encode(), 200_000, 20).hex()
 
     async def run_job(self, name: str, subject: str = "") -> None:
@@ -379,7 +390,9 @@ class AdminClient:
         if status >= http.client.BAD_REQUEST:
             verb = "Create" if method == "PUT" and not query else method.title()
             action = f"{'objstore' if query == 'quota' else 's3'}:{verb}Bucket{query.title()}"
-            _document((status, response), action + " and s3:TagResource" * (b"<Tags>" in body))
+            if b"<Tags>" in body:
+                action += " and s3:TagResource"
+            _document((status, response), action)  # It raises the response's error.
         return response
 
     async def api(
@@ -435,7 +448,8 @@ def _document(response: tuple[int, bytes], action: str = "") -> ET.Element:
         element.tag = element.tag.rpartition("}")[2]
     if status < http.client.BAD_REQUEST:
         return document
-    message, detail = document.findtext(".//Message", ""), document.findtext("Detail")
+    message = document.findtext(".//Message", "")
+    detail = document.findtext("Detail")
     if action and message == "Access Denied":  # S3 does not name the permission.
         detail = f"you need the {action} permission"
     raise RequestError(
@@ -467,6 +481,7 @@ def signed_headers(
 
 
 def _over_http(url: str, *, is_verified: bool, ca_file: str | None = None) -> _Send:
+    """Return a sender that opens a new connection to `url` for each request. `is_verified` applies to its certificate."""
     server = urlsplit(url)
 
     async def send(message: Message) -> tuple[int, bytes]:

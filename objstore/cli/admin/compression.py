@@ -43,52 +43,57 @@ async def status(
     while store.next and not buckets:
         store = await api.get(client, api.StoreCompression, "compression", after=store.next)
         names += store.buckets
-    rows = [["BUCKET", "COMPRESSION", "ORIGINAL", "STORED", "SAVED", "COULD SAVE" * predict]]
-    documents, notes = [], []
+    prediction_heading = "COULD SAVE" if predict else ""
+    rows = [["BUCKET", "COMPRESSION", "ORIGINAL", "STORED", "SAVED", prediction_heading]]
+    documents = []
+    notes = []
     for name in names:
         found = await api.get(client, api.BucketCompression, "compression/bucket", bucket=name)
         sums = await _survey(
             client, found, predicts=str(predict).lower(), is_exact=str(exact).lower()
         )
-        size, about = sums.size_bytes, "" if sums.is_exact else "~"
-        more = "" if sums.predicted_bytes is None else f"~{_share(sums.predicted_bytes, size)}"
-        stored, saved = format_size(size - sums.saved_bytes), _share(sums.saved_bytes, size)
-        rows.append(
-            [
-                name,
-                _mode(found) + " (default)" * found.is_inherited,
-                format_size(size),
-                about + stored,
-                about + saved,
-                more,
-            ]
-        )
+        rows.append(_status_row(name, found, sums))
         documents.append(api.raw(found) | api.raw(sums))
-        notes += [_job_line(found)] * bool(found.job)
-        notes += [f"{name}: {counted(sums.unreadable, 'version')} could not be read."] * bool(
-            sums.unreadable
-        )
-    lines = [f"Default: {_mode(store)}" + " (from the server's settings)" * store.is_fixed]
-    lines += (
-        [] if store.is_supported else ["Nothing is compressed until all nodes run this release."]
-    )
+        if found.job:
+            notes.append(_job_line(found))
+        if sums.unreadable:
+            notes.append(f"{name}: {counted(sums.unreadable, 'version')} could not be read.")
+    source = " (from the server's settings)" if store.is_fixed else ""
+    lines = [f"Default: {_mode(store)}{source}"]
+    if not store.is_supported:
+        lines.append("Nothing is compressed until all nodes run this release.")
     echo_response(
         api.raw(store) | {"buckets": documents}, [*lines, *table(rows), *notes], is_json=is_json
     )
 
 
+def _status_row(
+    name: str, setting: api.BucketCompression, sums: api.CompressionSavings
+) -> list[str]:
+    """Return a bucket's cells in the table of `compression status`. `~` marks an estimate."""
+    mode = _mode(setting)
+    if setting.is_inherited:
+        mode += " (default)"
+    size = sums.size_bytes
+    about = "" if sums.is_exact else "~"
+    stored = about + format_size(size - sums.saved_bytes)
+    saved = about + _share(sums.saved_bytes, size)
+    predicted = "" if sums.predicted_bytes is None else f"~{_share(sums.predicted_bytes, size)}"
+    return [name, mode, format_size(size), stored, saved, predicted]
+
+
 async def _survey(
     client: api.Client, of: api.BucketCompression, **query: str
 ) -> api.CompressionSavings:
+    """Request a bucket's savings page by page, with a progress line, and return the totals of the last page."""
     while True:
         sums = await api.get(
             client, api.CompressionSavings, "compression/savings", bucket=of.bucket, **query
         )
-        show_progress(
-            sums.next and f"{of.bucket}: examined {_share(sums.size_bytes, of.size_bytes)}"
-        )
         if not sums.next:
+            show_progress()
             return sums
+        show_progress(f"{of.bucket}: examined {_share(sums.size_bytes, of.size_bytes)}")
         query["token"] = sums.next
 
 
@@ -131,14 +136,11 @@ async def set_compression(
                 "The default is off, so nothing was stored. Repeat this command if you switch the default on.",
                 err=True,
             )
-    hint = (
-        f"To compress existing objects, run `{suggest('compression start', bucket or 'BUCKET')}`."
-    )
-    echo_response(
-        found,
-        [f"{bucket or 'Default'}: {_mode(found)}", *[hint] * found.is_enabled],
-        is_json=is_json,
-    )
+    lines = [f"{bucket or 'Default'}: {_mode(found)}"]
+    if found.is_enabled:
+        command = suggest("compression start", bucket or "BUCKET")
+        lines.append(f"To compress existing objects, run `{command}`.")
+    echo_response(found, lines, is_json=is_json)
 
 
 @admin_command(
@@ -158,11 +160,13 @@ async def start(client: api.Client, *, bucket: str, wait: bool, is_json: bool) -
 
     found = await api.post(client, api.BucketCompression, "compression/job", bucket=bucket)
     await client.run_job("compression", bucket)
-    wait, obstacle = wait or client.has_store_open, ""
+    wait = wait or client.has_store_open
+    obstacle = ""
     if wait:
         echo("Waiting for the job, which works on one bucket at a time.", err=True)
     while wait and found.job and found.job.is_running:
-        is_new_obstacle, obstacle = found.job.obstacle not in {"", obstacle}, found.job.obstacle
+        is_new_obstacle = found.job.obstacle not in {"", obstacle}
+        obstacle = found.job.obstacle
         if is_new_obstacle and client.has_store_open:
             break
         if not show_progress(_job_line(found)) and is_new_obstacle:
@@ -171,7 +175,8 @@ async def start(client: api.Client, *, bucket: str, wait: bool, is_json: bool) -
         found = await api.get(client, api.BucketCompression, "compression/bucket", bucket=bucket)
     show_progress()
     echo_response(found, [_job_line(found)], is_json=is_json)
-    return int(wait and (found.job is None or bool(found.job.failed or found.job.obstacle)))
+    has_failed = found.job is None or bool(found.job.failed or found.job.obstacle)
+    return 1 if wait and has_failed else 0
 
 
 @admin_command(
@@ -190,11 +195,9 @@ async def cancel(client: api.Client, *, bucket: str, is_json: bool) -> None:
 
 
 def _mode(setting: api.StoreCompression | api.BucketCompression) -> str:
-    return (
-        f"on, {'also' if setting.allows_encrypted else 'except'} encrypted"
-        if setting.is_enabled
-        else "off"
-    )
+    if not setting.is_enabled:
+        return "off"
+    return "on, also encrypted" if setting.allows_encrypted else "on, except encrypted"
 
 
 def _share(part: int, whole: int) -> str:
@@ -202,7 +205,9 @@ def _share(part: int, whole: int) -> str:
 
 
 def _job_line(found: api.BucketCompression) -> str:
-    if (job := found.job) is None:
+    """Describe the state and the results of the job that compresses a bucket's existing objects."""
+    job = found.job
+    if job is None:
         return f"{found.bucket}: no job has run."
     state = (
         f"has examined {_share(job.examined_bytes, found.size_bytes)}"
@@ -218,6 +223,6 @@ def _job_line(found: api.BucketCompression) -> str:
     if job.skipped:
         skipped = counted(job.skipped, "encrypted version")
         line += f" It skipped {skipped} (SSE-C, or not included by `compression set --encrypted`)."
-    return line + f" {counted(job.failed, 'version')} failed, last {job.last_failure}" * bool(
-        job.failed
-    )
+    if job.failed:
+        line += f" {counted(job.failed, 'version')} failed, last {job.last_failure}"
+    return line

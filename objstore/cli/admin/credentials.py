@@ -32,15 +32,19 @@ def aws_credentials(profile: str | None) -> Credentials | None:
     values = variables = {name.lower(): value for name, value in os.environ.items() if value}
     source = "AWS_ACCESS_KEY_ID"
     if profile is not None or "aws_access_key_id" not in variables:
-        if profile is None and (profile := variables.get("aws_profile")) is None:
+        if profile is None:
+            profile = variables.get("aws_profile")
+        if profile is None:
             return None
-        values, source = _profile(profile), f"the AWS profile {profile}"
+        values = _profile(profile)
+        source = f"the AWS profile {profile}"
     if not (values.get("aws_access_key_id") and values.get("aws_secret_access_key")):
         step = "set both keys, unset the AWS_* variables, or pass --data for the root keys; SSO and roles are not supported"
         raise StartupError(f"no access key with a secret key was found in {source}", next_step=step)
     pair = values["aws_access_key_id"], Secret(values["aws_secret_access_key"])
     url = variables.get("aws_endpoint_url_s3") or variables.get("aws_endpoint_url")
-    token, ca_file = values.get("aws_session_token", ""), variables.get("aws_ca_bundle")
+    token = values.get("aws_session_token", "")
+    ca_file = variables.get("aws_ca_bundle")
     if not re.fullmatch("[!-~]+", pair[0] + token):
         raise StartupError(f"the access key or session token from {source} has invalid characters")
     return Credentials(*pair, source, token, url or values.get("endpoint_url"), ca_file)
@@ -52,7 +56,8 @@ def _profile(name: str) -> dict[str, str]:
         ("AWS_CONFIG_FILE", "~/.aws/config", name if name == "default" else f"profile {name}"),
         ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials", name),
     ):
-        file, parser = os.environ.get(variable) or default, configparser.RawConfigParser()
+        file = os.environ.get(variable) or default
+        parser = configparser.RawConfigParser()
         try:
             parser.read(os.path.expanduser(file), encoding="utf-8-sig")  # noqa: PTH111 - never raises
         except (configparser.Error, UnicodeError):  # Their messages can quote a secret key.

@@ -93,4 +93,6 @@ def _effect(plan: api.RetirePlan) -> str:
     text = f"All data moves off {plan.directory}. Afterwards: {plan.scheme}."
     if plan.scheme != plan.previous_scheme:
         text += f" Before: {plan.previous_scheme}."
-    return text + " The rebalancer rewrites existing objects." * plan.rewrites_data
+    if plan.rewrites_data:
+        text += " The rebalancer rewrites existing objects."
+    return text

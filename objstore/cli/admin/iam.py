@@ -146,7 +146,8 @@ async def add_user(
 
 @admin_command(user, "list", "List users and their policies.", "user list", reads=True)
 async def list_users(client: api.Client, *, is_json: bool) -> None:
-    users, lines = [], []
+    users = []
+    lines = []
     for found in await client.members("ListUsers", "Users"):
         name = found.findtext("UserName", "")
         arns = await attached_policies(client, name)
@@ -193,16 +194,17 @@ async def _delete_user(client: api.Client, name: str) -> None:
             raise
     else:
         return
-    steps = [
-        (action, {parameter: member.findtext(parameter) or member.text or ""})
-        for listing, element, action, parameter in (
-            ("ListAccessKeys", "AccessKeyMetadata", "DeleteAccessKey", "AccessKeyId"),
-            ("ListAttachedUserPolicies", "AttachedPolicies", "DetachUserPolicy", "PolicyArn"),
-            ("ListUserPolicies", "PolicyNames", "DeleteUserPolicy", "PolicyName"),
-            ("ListGroupsForUser", "Groups", "RemoveUserFromGroup", "GroupName"),
-        )
-        for member in await client.members(listing, element, UserName=name)
-    ]
+    # The user still has keys, policies or groups, which must go first.
+    steps: list[tuple[str, dict[str, str]]] = []
+    for listing, element, action, parameter in (
+        ("ListAccessKeys", "AccessKeyMetadata", "DeleteAccessKey", "AccessKeyId"),
+        ("ListAttachedUserPolicies", "AttachedPolicies", "DetachUserPolicy", "PolicyArn"),
+        ("ListUserPolicies", "PolicyNames", "DeleteUserPolicy", "PolicyName"),
+        ("ListGroupsForUser", "Groups", "RemoveUserFromGroup", "GroupName"),
+    ):
+        for member in await client.members(listing, element, UserName=name):
+            value = member.findtext(parameter) or member.text or ""
+            steps.append((action, {parameter: value}))
     if any(parameters.get("AccessKeyId") == client.access_key for _, parameters in steps):
         raise RequestError("DeleteConflict", "A user cannot remove itself. Use other credentials.")
     for done, (action, parameters) in enumerate([*steps, ("DeleteUser", {})]):
@@ -465,7 +467,9 @@ def _denial_line(row: dict[str, str]) -> str:
     if kind.endswith(" Policy"):
         name, _, statement = names.partition(": ")
         named = {"IAM Policy": f"IAM policy {name}", "Resource Policy": f"policy of bucket {name}"}
-        where = named.get(kind, kind.lower()).strip() + (statement and f" ({statement})")
+        where = named.get(kind, kind.lower()).strip()
+        if statement:
+            where += f" ({statement})"
         row = row | {"reason": f"denied by a Deny statement in the {where}"}
     return "  ".join(value or "-" for value in row.values())
 

@@ -38,14 +38,14 @@ job: Final = command_group(
 )
 async def list_jobs(client: api.Client, *, is_json: bool) -> None:
     activity = await api.get(client, api.Activity, "activity")
-    work, lines, busy = [], [], "waiting" if client.has_store_open else "running"
+    work = []
+    lines = []
     imports, notes = await _imports(client)
     for one in (*activity.jobs, *activity.other_jobs, imports):
         needs_row = not one.parts or (one.error and not any(part.error for part in one.parts))
         for part in [one, *one.parts] if needs_row else one.parts:
             if part.is_running or part.is_paused or part.error:
-                state = "waiting" if part.is_blocked else busy
-                state = "paused" if part.is_paused else "failing" if part.error else state
+                state = _state_of(part, is_server_stopped=client.has_store_open)
                 row = {
                     "name": one.name,
                     "subject": "" if part is one else part.name,
@@ -66,9 +66,21 @@ async def list_jobs(client: api.Client, *, is_json: bool) -> None:
     echo_response(api.raw(activity) | {"work": work}, lines, is_json=is_json)
 
 
+def _state_of(part: api.OtherJob, *, is_server_stopped: bool) -> str:
+    """Return the word for a job, or a part of one, that is running, paused or has an error."""
+    if part.is_paused:
+        return "paused"
+    if part.error:
+        return "failing"
+    if part.is_blocked or is_server_stopped:
+        return "waiting"
+    return "running"
+
+
 async def _imports(client: api.Client) -> tuple[api.OtherJob, list[str]]:
     """Return the running imports as one job, or a note. Each importer is a separate process that reports to the server."""
-    parts, notes = [], []
+    parts = []
+    notes = []
     try:
         for one in (await api.get(client, api.ImportList, "imports")).imports:
             if one.is_running and not one.is_stale:

@@ -47,7 +47,7 @@ async def check(client: api.Client, user: str, *, is_json: bool) -> int:
         echo(f"  {'ok' if step.is_ok else 'FAILED':<7}{step.step:<18}{step.detail}")
         if step.warning:
             echo(f"  WARNING {step.warning}")
-    return int(not all(step.is_ok for step in response.steps))
+    return 0 if all(step.is_ok for step in response.steps) else 1
 
 
 @admin_command(
@@ -86,7 +86,7 @@ async def detach(
     echo_response(change, [line] if change.detached else (), is_json=is_json)
     if missing := sorted(set(policies) - set(change.detached)):
         echo(f"Not attached to {change.dn}: {', '.join(missing)}", err=True)
-    return int(bool(missing))
+    return 1 if missing else 0
 
 
 @admin_command(

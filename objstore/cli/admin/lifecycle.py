@@ -101,13 +101,16 @@ def _read(file: BinaryIO) -> dict[str, Any]:
 async def _scan(client: api.Client, request: dict[str, Any]) -> dict[str, Any]:
     """Fetch all pages and add them up. Progress goes to standard error: on one line in a terminal, otherwise now and then."""
     totals: dict[tuple[str, str, str], dict[str, Any]] = {}
-    scanned, pages = 0, 0
+    scanned = 0
+    pages = 0
     after: str | None = ""
     while after is not None:
         page = await api.post(
             client, api.LifecyclePreview, "lifecycle-preview", **request, after=after
         )
-        scanned, pages, after = scanned + page.scanned, pages + 1, page.next
+        scanned += page.scanned
+        pages += 1
+        after = page.next
         for result, row in api.rows(page, "results", page.results):
             group = (result.rule_id, result.action, result.storage_class)
             total = totals.setdefault(group, row | {"count": 0, "bytes": 0, "samples": []})

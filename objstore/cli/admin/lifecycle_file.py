@@ -42,9 +42,11 @@ def read_rule_file(data: bytes) -> RuleFile:
     except RecursionError:
         raise ValueError("the JSON is nested too deeply") from None
     except json.JSONDecodeError as error:
-        line, cause = error.lineno + skipped, f"invalid JSON: {error.msg}"
+        line = error.lineno + skipped
+        cause = f"invalid JSON: {error.msg}"
     except expat.ExpatError as error:
-        line, cause = error.lineno + skipped, f"invalid XML: {expat.ErrorString(error.code)}"
+        line = error.lineno + skipped
+        cause = f"invalid XML: {expat.ErrorString(error.code)}"
     raise ValueError(f"line {line}: {cause}{name_odd_character(text, line)}")
 
 

@@ -39,7 +39,8 @@ def _requests(text: str) -> int | str:
 def _bandwidth(text: str) -> int | str:
     if text.lower() == _NONE:
         return _NONE
-    if not 2**10 <= (size := parse_size(text.removesuffix("/s"))) <= 2**40:
+    size = parse_size(text.removesuffix("/s"))
+    if not 2**10 <= size <= 2**40:
         raise ValueError("is not between 1KiB and 1TiB per second; 'none' removes the limit")
     return size
 

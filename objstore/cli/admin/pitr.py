@@ -165,11 +165,14 @@ async def run_restore(
     if run.state == "done" and not (run.restored or run.failed or run.snapshot):
         hint = f"To get a deleted object back, run `{suggest('pitr list', run.bucket)}`. It shows the time to restore to."
         click.echo(hint, err=True)
-    if is_unknown := run.key and run.state == "done" and not run.scanned:
+    is_key_unknown = run.key and run.state == "done" and not run.scanned
+    if is_key_unknown:
         echo(
             "The key exists neither now nor in the state to restore. Check its spelling.", err=True
         )
-    return int(not no_wait and bool(run.state != "done" or run.failed + run.skipped or is_unknown))
+    if no_wait:
+        return 0
+    return 1 if run.state != "done" or run.failed or run.skipped or is_key_unknown else 0
 
 
 @admin_command(

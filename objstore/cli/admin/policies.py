@@ -144,7 +144,8 @@ def _relocated(message: str, text: str, start: int) -> str:
     if found is None:
         return message
     skipped = text[:start].split("\n")
-    line, column = int(found[1]), int(found[2])
+    line = int(found[1])
+    column = int(found[2])
     if line == 1:
         column += len(skipped[-1])
     line += len(skipped) - 1

@@ -69,9 +69,12 @@ def _path(bucket: str) -> str:
 async def status(client: api.Client, bucket: str, *, is_json: bool) -> int:
     report = await api.get(client, api.ReplicationReport, _path(bucket))
     destinations = report.destinations
-    lines = [line for one in destinations for line in _status_lines(bucket, one)]
+    lines: list[str] = []
+    for destination in destinations:
+        lines += _status_lines(bucket, destination)
     echo_response(report, lines or ["The bucket has no replication rules."], is_json=is_json)
-    return int(any(one.error or one.failed or one.catalog_error for one in destinations))
+    has_problem = any(one.error or one.failed or one.catalog_error for one in destinations)
+    return 1 if has_problem else 0
 
 
 def _status_lines(bucket: str, one: api.DestinationStatus) -> Iterator[str]:
@@ -200,7 +203,8 @@ class _Run:
     def summarize(self) -> int:
         """Return the exit code."""
         show_progress()
-        counts, name = self._counts, self._destination
+        counts = self._counts
+        name = self._destination
         line = f"{name}: verified {counted(counts['verified'], 'version')} ({format_size(counts['verified_bytes'])})."
         if self._kinds or not self.error:
             kinds = ", ".join(f"{count:,} {kind}" for kind, count in sorted(self._kinds.items()))
@@ -208,10 +212,8 @@ class _Run:
         if counts["not_covered"]:
             line += f" No rule covers {counted(counts['not_covered'], 'other version')}."
         self._print("summary", {**counts, "differences": self._kinds, "error": self.error}, line)
-        resync, status = (
-            suggest("replication resync", self._bucket),
-            suggest("replication status", self._bucket),
-        )
+        resync = suggest("replication resync", self._bucket)
+        status = suggest("replication status", self._bucket)
         for group, remedy in _REMEDIES.items():
             if seen := [kind for kind in group if kind in self._kinds]:
                 echo(
@@ -222,7 +224,8 @@ class _Run:
             echo(f"{name}: there was nothing to compare. Check --prefix and the rules.", err=True)
         if self.error:
             echo(f"{name}: the comparison did not finish. {self.error}", err=True)
-        return 2 if self.error else int(bool(self._kinds))
+            return 2
+        return 1 if self._kinds else 0
 
     def _print(self, kind: str, fields: Mapping[str, Any], line: str) -> None:
         row = {"type": kind, "bucket": self._bucket, "destination": self._destination, **fields}

@@ -41,11 +41,12 @@ async def status(client: api.Client, /, *, bucket: str, is_json: bool) -> int:
     lines = [f"Access log: {target if log.enabled else 'disabled'}"]
     if log.error:
         lines.append(f"  Failing since {log.failing_since}: {log.error}")
-    lines += [line for one in found.inventories for line in _lines(one)] or [
-        "Inventory: not configured"
-    ]
+    inventory_lines: list[str] = []
+    for inventory in found.inventories:
+        inventory_lines += _lines(inventory)
+    lines += inventory_lines or ["Inventory: not configured"]
     echo_response({"access_log": log, **api.raw(found)}, lines, is_json=is_json)
-    return int(bool(log.error) or any(one.error for one in found.inventories))
+    return 1 if log.error or any(inventory.error for inventory in found.inventories) else 0
 
 
 @admin_command(
@@ -72,7 +73,7 @@ async def run(client: api.Client, /, *, bucket: str, name: str, wait: bool, is_j
         deleted = {"state": "disabled", "error": "The configuration was deleted."}
         inventory = api.decode(api.InventoryStatus, rows.get(name, api.raw(inventory) | deleted))
     echo_response(inventory, _lines(inventory), is_json=is_json)
-    return int(inventory.state in {"failing", "disabled"})
+    return 1 if inventory.state in {"failing", "disabled"} else 0
 
 
 def _lines(inventory: api.InventoryStatus) -> Iterator[str]:

@@ -62,7 +62,7 @@ async def status(client: api.Client, *, is_json: bool) -> int:
     echo_response(document, map(with_store, lines), is_json=is_json)
     if client.has_store_open:
         echo("No server is running. This is the state of the stopped store.", err=True)
-    return int(not report.is_healthy())
+    return 0 if report.is_healthy() else 1
 
 
 async def _health(client: api.Client) -> api.HealthReport:

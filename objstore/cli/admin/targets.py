@@ -104,9 +104,10 @@ async def test(client: api.Client, name: str, bucket: str | None, *, is_json: bo
             "The test failed. Check the target's address and credentials, and their permissions at the target.",
             err=True,
         )
-    for warning in filter(None, result.warnings or [result.warning]):
-        echo(f"Warning: {warning}.", err=True)
-    return int(not result.is_ok)
+    for warning in result.warnings or [result.warning]:
+        if warning:
+            echo(f"Warning: {warning}.", err=True)
+    return 0 if result.is_ok else 1
 
 
 @admin_command(

@@ -89,12 +89,14 @@ def _plan_lines(plan: api.TolerancePlan, *, is_dry_run: bool) -> Iterator[str]:
     elif plan.rewrites_data:
         if previous := plan.previous_scheme:
             yield f"Before: {previous}."
-        old, new = plan.previous_usable_bytes, plan.usable_bytes
+        old = plan.previous_usable_bytes
+        new = plan.usable_bytes
         if old and new and old != new:
             change = f"{'grows' if new > old else 'shrinks'} by {format_size(abs(new - old))}"
             yield f"The usable capacity {change} ({new / old - 1:+.0%})."
         advice = " Check that they fit."
-        if old and new and (used := plan.used_share) is not None:
+        used = plan.used_share
+        if old and new and used is not None:
             after = used * old / new
             advice = f" If they hold only large objects, the drives go from {used:.0%} to {after:.0%} full."
             if after > max(used, _FULL):

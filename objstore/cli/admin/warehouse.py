@@ -206,7 +206,7 @@ async def rollback(
     if found.error:
         hint = " The option is --allow-incomplete." if "incomplete rollback" in found.error else ""
         echo(f"RollbackFailed: {found.error}{hint}", err=True)
-    return int(found.state != "done")
+    return 0 if found.state == "done" else 1
 
 
 @admin_command(

@@ -78,7 +78,8 @@ def split_yaml(text: str, settings: str) -> tuple[str, str, str]:
             message = "The file is not a configuration of PyIceberg in YAML's block style."
             raise RequestError("CannotSave", message)
         return f"{text}catalog:\n", "", ""
-    indent, name = _indents(text[section.end() :])[0], settings.split()[1].removesuffix(":")
+    indent = _indents(text[section.end() :])[0]
+    name = settings.split()[1].removesuffix(":")
     block = re.compile(rf"(?:{_SKIPPED} +[^\s#].*\n)*").match(text, section.end())
     end = section.end() if block is None else block.end()
     lines = rf"^{indent}[\"']?{name}[\"']? *:.*\n(?:{_SKIPPED}{indent} +[^\s#].*\n)*"

@@ -47,7 +47,8 @@ async def warehouse_user(
     client: api.Client, status: api.WarehouseStatus, *, is_required: bool, adds_key: bool
 ) -> dict[str, str] | None:
     """Return the keys of the warehouse's user. Unless they are required, an existing user gets no new key."""
-    name, arn = _user_name(status.bucket), f"arn:aws:s3:::{status.bucket}"
+    name = _user_name(status.bucket)
+    arn = f"arn:aws:s3:::{status.bucket}"
     identity = await client("sts", "GetCallerIdentity")
     if identity.findtext(".//Account") != status.owner_account:
         return _without_keys(

@@ -204,7 +204,7 @@ def _bench(**options: Any) -> int:
     try:
         return _run(options)
     except StartupError as error:
-        step = error.next_step and f"\nNext step: {error.next_step}"
+        step = f"\nNext step: {error.next_step}" if error.next_step else ""
         click.echo(f"objstore-node bench: {error.causes[0]}{step}", err=True)
         return 2
 
@@ -285,7 +285,8 @@ def _target(options: dict[str, Any]) -> Any:
     from objstore.bench.target import Target, parse_endpoint  # noqa: PLC0415
     from objstore.config.settings import Secret  # noqa: PLC0415
 
-    access_key, secret_key = options["access_key"], options["secret_key"]
+    access_key = options["access_key"]
+    secret_key = options["secret_key"]
     if not access_key or not secret_key:
         raise StartupError(
             f"{options['endpoint']} requires credentials, but none were given",

@@ -154,7 +154,8 @@ def _shard_lines(loss: ShardLoss) -> Iterator[str]:
         for node, objects in loss.by_node.items():
             yield f"  {node} holds shards of {about}{counted(objects, 'such object')}."
     elif not loss.uncounted_partitions:
-        yield f"No object {'in a sample ' * loss.is_estimate}needs the shards of {', '.join(loss.by_node)}."
+        scope = "in a sample " if loss.is_estimate else ""
+        yield f"No object {scope}needs the shards of {', '.join(loss.by_node)}."
     if loss.uncounted_partitions:
         yield (
             f"UNKNOWN: how many objects in {counted(loss.uncounted_partitions, 'metadata partition')} need the shards of "

@@ -65,7 +65,8 @@ class ClusterStatus(HealthReport, frozen=True, kw_only=True):
         if self.nodes:
             yield from lines_of(self.nodes, self.etcd_versions)
         yield from level_lines(self.feature_level, self.nodes)
-        if len(versions := {view.version for view in self.nodes if view.version}) > 1:
+        versions = {view.version for view in self.nodes if view.version}
+        if len(versions) > 1:
             yield f"WARNING: nodes run different versions ({', '.join(sorted(versions))}). Finish the rolling upgrade."
         for problem in self.problems:
             where = f" {', '.join(problem.nodes)}" if problem.nodes else ""

@@ -38,7 +38,8 @@ def wait_until_settled(
     With `is_balance_enough`, the cluster need not survive the loss of a node. Nor need it after a drain has made it too small.
     While waiting, call `report` with each new reason. Raises `StartupError` if the settings are invalid.
     """
-    started_s, reported = time.monotonic(), ""
+    started_s = time.monotonic()
+    reported = ""
     query = partial(_query_state, is_balance_enough=is_balance_enough)
     while True:
         try:

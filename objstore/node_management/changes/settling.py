@@ -57,6 +57,7 @@ async def wait_state(node: Client, status: HealthReport, *, is_balance_enough: b
 
 
 def _unbalanced(status: HealthReport, plan: Outlook) -> WaitState:
+    """Return what a cluster with an unfinished rebalance is waiting for, or that lost data keeps it from finishing."""
     move = plan.move
     if move and move.ring_version == plan.ring_version and move.has_only_lost:
         if status.problem(UNRECOVERABLE) or move.superseded:
@@ -70,6 +71,7 @@ def _unbalanced(status: HealthReport, plan: Outlook) -> WaitState:
 
 
 def _balanced(status: HealthReport, safety: Redundancy, *, may_be_small: bool) -> WaitState:
+    """Return the state of a balanced cluster. With `may_be_small`, it need not survive the loss of a node to be settled."""
     if drive := status.problem(DRIVE_HEALING):
         return WaitState(f"{drive.nodes[0]}: {drive.text}")
     notes = []
