@@ -1,7 +1,7 @@
-"""The same requests before and after a swap of a real MinIO. objstore must never allow more.
+"""The same requests before and after a takeover of a real MinIO. objstore must never allow more.
 
 The import translates the stored policies. Session policies, and a bucket policy that an application saves again, reach `server`
-as they were written. OBJSTORE_SEED selects the first seed, and OBJSTORE_POLICY_ROUNDS the number of swaps.
+as they were written. OBJSTORE_SEED selects the first seed, and OBJSTORE_POLICY_ROUNDS the number of takeovers.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from tests.e2e.test_import_access import (
     change_everything,
     new_policy,
 )
-from tests.e2e.test_minio_swap import new_minio, swapped
+from tests.e2e.test_minio_takeover import new_minio, taken_over
 from tests.kit.clients.minio_admin import allow, deny, policy
 from tests.kit.clients.minio_policies import random_policy, random_probe
 
@@ -100,7 +100,7 @@ async def verdicts(server, sessions, probes):
 
 
 @pytest.mark.parametrize("seed", range(SEED, SEED + SWAPS))
-def test_a_swap_allows_nothing_that_minio_denied(seed, tmp_path):
+def test_a_takeover_allows_nothing_that_minio_denied(seed, tmp_path):
     rng = random.Random(seed)
     sessions = session_policies(rng)
     probes = [(rng.choice(rng.choice((CALLERS, sessions))), random_probe(rng)) for _ in range(1000)]
@@ -115,7 +115,7 @@ def test_a_swap_allows_nothing_that_minio_denied(seed, tmp_path):
         before = asyncio.run(verdicts(minio, sessions, probes))
     # Some random policies cannot be enforced. Leaving them out must grant nothing either.
     minio.environment["OBJSTORE_IMPORT_MINIO_ACCEPT_FAILURES"] = "true"
-    with swapped(minio):
+    with taken_over(minio):
         pairs = list(zip(before, asyncio.run(verdicts(minio, sessions, probes)), strict=True))
     widened = [
         (caller, probe)

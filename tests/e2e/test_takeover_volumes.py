@@ -17,7 +17,7 @@ from objstore.config.volumes import STORE_NAME
 from objstore.outbound.errors import OutboundError
 from objstore.testing.ports import free_port
 from tests.kit.clients.minio_admin import deny, policy
-from tests.kit.machines.swap_volumes import Site, format_plain, put_plain
+from tests.kit.machines.takeover_volumes import Site, format_plain, put_plain
 from tests.kit.minio_files import ConstructedSet, flip, write_file
 from tests.kit.waiting import wait_until
 from tests.needs import require

@@ -21,7 +21,7 @@ import pytest
 from objstore.config.volumes import MINIO_NAME, STORE_NAME, has_minio_data, has_store
 from objstore.minio_takeover import state
 from objstore.outbound.errors import OutboundError
-from tests.kit.machines.swap_volumes import Site, format_plain, put_plain
+from tests.kit.machines.takeover_volumes import Site, format_plain, put_plain
 from tests.kit.minio_files import ConstructedSet, write_file
 
 pytestmark = pytest.mark.system

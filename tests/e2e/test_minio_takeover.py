@@ -71,7 +71,7 @@ def environment(minio):
 
 
 @contextmanager
-def swapped(minio, until="Online"):
+def taken_over(minio, until="Online"):
     """Run objstore with MinIO's address, variables and volumes. Yield its process and log once that has the text."""
     log = Path(minio.environment["HOME"], "log")
     command, env = [PROGRAM, "server", *minio.drives], environment(minio)
@@ -98,7 +98,7 @@ def has_exited(pid):
 
 
 @pytest.mark.parametrize("drives", [4, extended(1), extended(16)])
-def test_swap_go_back_and_clean_up(drives, tmp_path):
+def test_take_over_go_back_and_clean_up(drives, tmp_path):
     with new_minio(tmp_path, drives) as minio:
         fill(minio)
         wanted = state(minio)
@@ -109,7 +109,7 @@ def test_swap_go_back_and_clean_up(drives, tmp_path):
     files = old_files(minio)
     minio.environment["MINIO_DEFAULT_BUCKETS"] = "tmp:public"
     data = [f"--data={drive}" for drive in minio.drives]
-    with swapped(minio, until="minio_import_started") as (server, log):
+    with taken_over(minio, until="minio_import_started") as (server, log):
         wait_until(lambda: server.poll() or status(minio, "/_/health/ready") == 200, log.read_text)
         assert server.poll() is None, log.read_text()
         assert state(minio) == wanted
@@ -124,7 +124,7 @@ def test_swap_go_back_and_clean_up(drives, tmp_path):
     with minio:
         assert state(minio) == wanted
         assert "running MinIO" in run(minio, "cleanup-minio", *minio.drives)
-    with swapped(minio) as (_, log):
+    with taken_over(minio) as (_, log):
         assert "Removed" in run(minio, "cleanup-minio", *reversed(minio.drives))
         assert state(minio) == changed
         assert "has written" not in log.read_text()
@@ -142,7 +142,7 @@ def test_stored_settings_quota_and_a_second_import_after_going_back(tmp_path):
     minio.environment["OBJSTORE_WORKERS"] = "2"
     assert "set MINIO_API_OBJECT_MAX_VERSIONS=off" in run(minio, "server", *minio.drives)
     minio.environment["MINIO_API_OBJECT_MAX_VERSIONS"] = "off"
-    with swapped(minio):
+    with taken_over(minio):
         assert "object_max_versions" in run(minio, "status", "--data", *minio.drives)
     del minio.environment["MINIO_API_OBJECT_MAX_VERSIONS"]
     (minio.drives[0] / STORE_NAME).rename(minio.drives[0] / ".objstore.old")
@@ -150,7 +150,7 @@ def test_stored_settings_quota_and_a_second_import_after_going_back(tmp_path):
         minio.mc("admin", "config", "reset", "minio", "api")
         minio.mc("event", "add", "minio/tmp", "arn:minio:sqs::my-hook:webhook", "--event", "put")
         wanted = state(minio)
-    with swapped(minio, until="NOT SERVED"):
+    with taken_over(minio, until="NOT SERVED"):
         s3 = minio.client()
         assert state(minio) == wanted
         assert s3.get_bucket_notification_configuration(Bucket="tmp")["QueueConfigurations"]
@@ -164,7 +164,7 @@ def test_an_import_answers_only_the_liveness_probe_and_resumes(number, tmp_path,
     minio.use_tls(tls_files)
     with minio:
         fill(minio)
-    with swapped(minio, until="minio_import_started") as (server, _):
+    with taken_over(minio, until="minio_import_started") as (server, _):
         children = Path(f"/proc/{server.pid}/task/{server.pid}/children")
         wait_until(
             lambda: [*minio.drives[0].glob("*/minio-import/journal.db")],
@@ -185,7 +185,7 @@ def test_an_import_answers_only_the_liveness_probe_and_resumes(number, tmp_path,
     with minio:
         minio.client().delete_object(Bucket="tmp", Key="k0")
         wanted = state(minio)
-    with swapped(minio):
+    with taken_over(minio):
         assert state(minio) == wanted
 
 
@@ -208,13 +208,13 @@ def test_random_kills_while_minio_writes_in_between(drives, tmp_path):
         for path in obstacle:
             path.parent.mkdir(exist_ok=True)
             path.write_text("damaged")
-        with swapped(minio, until="minio_import_started") as (server, _):
+        with taken_over(minio, until="minio_import_started") as (server, _):
             with suppress(subprocess.TimeoutExpired):
                 server.wait(rng.uniform(0, 3))
             server.kill()
         for path in obstacle:
             path.unlink()
-    with swapped(minio):
+    with taken_over(minio):
         assert state(minio) == wanted
 
 
@@ -226,11 +226,11 @@ def test_random_kills_while_minio_writes_in_between(drives, tmp_path):
 def test_later_writes_of_minio_are_reported_and_kept(change, tmp_path):
     with new_minio(tmp_path, 1) as minio:
         fill(minio)
-    with swapped(minio):
+    with taken_over(minio):
         wanted = state(minio)
     with minio:
         minio.mc(*change.split())
-    with swapped(minio, until="MinIO has written"):
+    with taken_over(minio, until="MinIO has written"):
         assert state(minio) == wanted
     assert "Nothing was removed" in run(minio, "cleanup-minio", *minio.drives)
 
@@ -243,16 +243,16 @@ def test_replaced_drives_are_rebuilt_and_not_imported_again(tmp_path):
         minio.pools = {f"{tmp_path}/drives/d{{0...3}}": drives.directories}
         with minio:
             fill(minio)
-        with swapped(minio):
+        with taken_over(minio):
             minio.client().delete_object(Bucket="tmp", Key="k0")
             wanted = state(minio)
         drives.unmount(0)
-        with swapped(minio, until="3 Online, 1 Offline"):
+        with taken_over(minio, until="3 Online, 1 Offline"):
             assert not [*minio.drives[0].iterdir()]
             drives.mount_new(0)
             wait_until(lambda: [*minio.drives[0].glob(f"{STORE_NAME}/shards/*/*")], "the rebuild")
         drives.unmount(0)
         drives.mount_new(0)
-        with swapped(minio, until="4 Online") as (_, log):
+        with taken_over(minio, until="4 Online") as (_, log):
             assert state(minio) == wanted
             assert "has written" not in log.read_text()
