@@ -1,1 +1,1 @@
-"""The setup file, which declares the buckets and identities of a store (`docs/setup-file.md`). `plan.py` explains the design."""
+"""The setup file, which declares the buckets and identities of a store (`docs/setup-file.md`). `DESIGN.md` has the terms."""

@@ -1,4 +1,4 @@
-"""The setup file of an existing store. Each secret is replaced by the name of a variable."""
+"""Export of an existing store as a setup file, in JSON and in TOML. Each secret is replaced by the name of a variable."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ import asyncio
 import json
 import re
 from collections.abc import Iterator
-from itertools import count
 from typing import Any, Final
 
 from objstore.iam.state.principals import PrincipalIds
 from objstore.iam.state.records import Kind
 from objstore.model.buckets.warehouse import is_warehouse
+from objstore.model.objects import BucketRecord
 from objstore.setup.bucket_settings import SETTINGS, read_setting, show_settings
 from objstore.setup.iam_records import SECTIONS, IamRecords
 from objstore.setup.store_services import StoreServices
 
-_TABLES: Final = (
+_INLINE_TABLE_MEMBERS: Final = (
     "tags",
     "quota",
     "limit",
@@ -25,94 +25,157 @@ _TABLES: Final = (
     "second_key",
     "inline_policies",
 )
+"""The members that an export writes as TOML's inline tables. Any other table is a document of AWS, and stays JSON."""
 
 
 async def export_setup(store: StoreServices) -> tuple[dict[str, Any], list[str]]:
-    """Return the file as JSON, and what the store has that a file cannot declare."""
-    omitted = [f"the target {one.name}" for one in await store.targets.list()]
-    omitted += [
-        f"the keys, quota and limit of the account {one.name}" for one in store.directory.accounts()
-    ]
-    account = store.root.identity.canonical_id
-    omitted += [f"the OIDC provider {one.name}" for one in store.directory.providers(account)]
-    omitted += ["the policies of LDAP users and groups"] * any(
-        store.directory.ldap.attached(account)
-    )
-    file, variables = {"buckets": await _buckets(store, omitted)}, set[str]()
-    records = await IamRecords.read(store)
-    for (kind, _), record in records.items.items():
-        is_external = (
-            kind is Kind.SERVICE_ACCOUNT
-            and record.owner_id
-            and record.owner_id not in records.by_id
-        )
-        if kind not in SECTIONS or is_external:
-            omitted.append(f"the {kind.value.replace('-', ' ')} {record.name}")
-            continue
-        shown = records.show(kind, record)
-        if kind is Kind.POLICY and (record.path != "/" or record.tags or record.description):
-            omitted.append(f"the path, tags and description of the policy {record.name}")
-        if kind is not Kind.POLICY and record.keys:
-            shown = _secret(record.name, variables) | shown
-        if "second_key" in shown:
-            shown["second_key"] |= _secret(record.name, variables)
-        file.setdefault(SECTIONS[kind], {})[record.name] = shown
+    """Return the store's setup file as JSON, and a description of each thing in the store that a file cannot declare."""
+    omitted = await _omitted_from_store(store)
+    file = {"buckets": await _export_buckets(store, omitted)}
+    file |= await _export_identities(store, omitted)
     return file, omitted
 
 
-async def _buckets(store: StoreServices, omitted: list[str]) -> dict[str, Any]:
-    buckets, principals = {}, PrincipalIds(store.directory)
+async def _omitted_from_store(store: StoreServices) -> list[str]:
+    """Describe the targets, other accounts, OIDC providers and LDAP mappings of a store. A file cannot declare any of them."""
+    directory = store.directory
+    root_account = store.root.identity.canonical_id
+    omitted = [f"the target {target.name}" for target in await store.targets.list()]
+    omitted += [
+        f"the keys, quota and limit of the account {account.name}"
+        for account in directory.accounts()
+    ]
+    omitted += [
+        f"the OIDC provider {provider.name}" for provider in directory.providers(root_account)
+    ]
+    if any(directory.ldap.attached(root_account)):
+        omitted.append("the policies of LDAP users and groups")
+    return omitted
+
+
+async def _export_buckets(store: StoreServices, omitted: list[str]) -> dict[str, Any]:
+    """Return the declarations of root's buckets by name. Append to `omitted` what they cannot express, and the other buckets."""
+    principals = PrincipalIds(store.directory)
+    declarations = {}
     async for bucket in store.registry.scan():
         if bucket.owner != store.root.identity.canonical_id:
             omitted.append(f"the bucket {bucket.name} of another account")
         elif not bucket.is_deleting:
-            found = {name: await read_setting(store, bucket, name) for name in SETTINGS}
-            if bucket.policy_ids:
-                found["policy"] = await principals.shown(
-                    bucket.policy.decode(), bucket.policy_ids, bucket.owner
-                )
-            buckets[str(bucket.name)] = show_settings(found)
-            others = {"ACL": bucket.acl, "Iceberg warehouse": is_warehouse(bucket)}
-            omitted += [
-                f"the {name} of the bucket {bucket.name}" for name in others if others[name]
-            ]
-        await asyncio.sleep(0)
-    return buckets
+            declarations[str(bucket.name)] = await _export_bucket(store, bucket, principals)
+            if bucket.acl:
+                omitted.append(f"the ACL of the bucket {bucket.name}")
+            if is_warehouse(bucket):
+                omitted.append(f"the Iceberg warehouse of the bucket {bucket.name}")
+        await asyncio.sleep(0)  # A store with many buckets must not block requests.
+    return declarations
 
 
-def _secret(holder: str, taken: set[str]) -> dict[str, Any]:
-    stem = "SECRET_KEY_" + re.sub(r"\W", "_", holder.upper())
-    names = (f"{stem}_{number}" if number > 1 else stem for number in count(1))
-    taken.add(name := next(name for name in names if name not in taken))
-    return {"secret_key": {"env": name}}
+async def _export_bucket(
+    store: StoreServices, bucket: BucketRecord, principals: PrincipalIds
+) -> dict[str, Any]:
+    """Return all settings of a bucket in the file's notation."""
+    values = {setting: await read_setting(store, bucket, setting) for setting in SETTINGS}
+    if bucket.policy_ids:
+        # Like GetBucketPolicy, show the present names of the principals, and the IDs of deleted ones.
+        text = bucket.policy.decode()
+        values["policy"] = await principals.shown(text, bucket.policy_ids, bucket.owner)
+    return show_settings(values)
+
+
+async def _export_identities(store: StoreServices, omitted: list[str]) -> dict[str, Any]:
+    """Return the file's sections for policies, groups, users and service accounts. Append to `omitted` what they cannot have."""
+    records = await IamRecords.read(store)
+    sections: dict[str, Any] = {}
+    used_variables: set[str] = set()
+    for (kind, _), record in records.items.items():
+        if not _can_be_declared(kind, record, records):
+            omitted.append(f"the {kind.value.replace('-', ' ')} {record.name}")
+            continue
+        declaration = records.show(kind, record)
+        if kind is Kind.POLICY:
+            if record.path != "/" or record.tags or record.description:
+                omitted.append(f"the path, tags and description of the policy {record.name}")
+        elif record.keys:
+            declaration = _secret_reference(record.name, used_variables) | declaration
+        if "second_key" in declaration:
+            declaration["second_key"] |= _secret_reference(record.name, used_variables)
+        sections.setdefault(SECTIONS[kind], {})[record.name] = declaration
+    return sections
+
+
+def _can_be_declared(kind: Kind, record: Any, records: IamRecords) -> bool:
+    """Return whether a file can declare an IAM record. It cannot declare roles, or service accounts of LDAP and OIDC users."""
+    if kind is Kind.SERVICE_ACCOUNT:
+        belongs_to_root = not record.owner_id
+        return belongs_to_root or record.owner_id in records.by_id
+    return kind in SECTIONS
+
+
+def _secret_reference(holder_name: str, used_variables: set[str]) -> dict[str, Any]:
+    """Return a `secret_key` member that names a new environment variable, and add that variable to `used_variables`.
+
+    The variable for the user amy is SECRET_KEY_AMY. If that name is used, it is SECRET_KEY_AMY_2, and so on.
+    """
+    stem = "SECRET_KEY_" + re.sub(r"\W", "_", holder_name.upper())
+    variable = stem
+    number = 1
+    while variable in used_variables:
+        number += 1
+        variable = f"{stem}_{number}"
+    used_variables.add(variable)
+    return {"secret_key": {"env": variable}}
+
+
+# --- TOML
 
 
 def toml_lines(file: dict[str, Any]) -> Iterator[str]:
-    """Yield an exported file as ASCII. AWS's documents stay JSON, so that they can be copied to and from other tools."""
+    """Yield the lines of an exported file as TOML, in ASCII. AWS's documents stay JSON, so that other tools can take them."""
     yield "# Set the variable of each secret_key. To keep the secret of an existing key, remove its secret_key instead."
-    for section, entries in file.items():
-        tables = {f"{section}.{_key(name)}": table for name, table in entries.items()}
-        for heading, table in ({section: entries} if section == "policies" else tables).items():
-            yield from ("", f"[{heading}]")
-            for name, value in table.items():
-                text = _value(value, is_document=section == "policies" or name not in _TABLES)
-                yield from f"{_key(name)} = {text}".split("\n")
+    for section, declarations in file.items():
+        if section == "policies":
+            # A policy is a single document, so all policies share one table.
+            yield from _toml_table(section, declarations, has_only_documents=True)
+            continue
+        for name, declaration in declarations.items():
+            heading = f"{section}.{_toml_key(name)}"
+            yield from _toml_table(heading, declaration, has_only_documents=False)
 
 
-def _value(value: Any, *, is_document: bool = False) -> str:
+def _toml_table(heading: str, table: dict[str, Any], *, has_only_documents: bool) -> Iterator[str]:
+    """Yield an empty line, the heading of a TOML table, and the lines of its members."""
+    yield ""
+    yield f"[{heading}]"
+    for name, value in table.items():
+        is_document = has_only_documents or name not in _INLINE_TABLE_MEMBERS
+        assignment = f"{_toml_key(name)} = {_toml_value(value, is_document=is_document)}"
+        yield from assignment.split("\n")
+
+
+def _toml_value(value: Any, *, is_document: bool = False) -> str:
+    """Return a JSON value in TOML's syntax. With `is_document`, a dict becomes a multi-line string of JSON, not a table."""
     if isinstance(value, dict) and is_document:
+        # TOML's literal strings cannot escape their delimiter, so JSON escapes each apostrophe.
         text = json.dumps(value, indent=2).replace("'", "\\u0027")
         return f"'''\n{text}\n'''"
     if isinstance(value, dict):
-        return (
-            "{ " + ", ".join(f"{_key(name)} = {_value(one)}" for name, one in value.items()) + " }"
-        )
+        members = [f"{_toml_key(name)} = {_toml_value(member)}" for name, member in value.items()]
+        return "{ " + ", ".join(members) + " }"
     if isinstance(value, list):
-        return "[" + ", ".join(_value(one, is_document=is_document) for one in value) + "]"
-    return re.sub(
-        r"[^ -~]", lambda found: f"\\U{ord(found[0]):08x}", json.dumps(value, ensure_ascii=False)
-    )
+        items = [_toml_value(item, is_document=is_document) for item in value]
+        return "[" + ", ".join(items) + "]"
+    # Scalars are written as in JSON, except that TOML does not accept JSON's surrogate pairs as escapes.
+    text = json.dumps(value, ensure_ascii=False)
+    return re.sub(r"[^ -~]", _toml_escape, text)
 
 
-def _key(name: str) -> str:
-    return name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else _value(name)
+def _toml_escape(match: re.Match[str]) -> str:
+    """Return TOML's escape with eight hex digits for the matched character, which is not printable ASCII."""
+    return f"\\U{ord(match[0]):08x}"
+
+
+def _toml_key(name: str) -> str:
+    """Return a name as a TOML key: bare if TOML allows that, and otherwise in quotes."""
+    if re.fullmatch(r"[A-Za-z0-9_-]+", name):
+        return name
+    return _toml_value(name)

@@ -1,36 +1,32 @@
-"""The planner for policies, groups, users and service accounts. A declaration defines the whole record."""
+"""The planner for identities: policies, groups, users and service accounts. Read `IdentityPlanner.plan` first.
+
+The planner builds the IAM records as they must be after the run, and compares them with the present ones. A declaration defines
+the whole record, so a run also undoes manual changes to a declared identity.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from objstore.iam.call import IamCall
-from objstore.iam.entities.attachments import check_inline_size
-from objstore.iam.entities.managed_policies import VERSIONS_MAX, managed_policy_text
-from objstore.iam.entities.users import check_access_key, new_id, with_secret, with_status
 from objstore.iam.errors import ConcurrentModification
-from objstore.iam.parameters import Parameters
-from objstore.iam.reconciliation import reconcile
+from objstore.iam.reconciliation import Reconciled, reconcile
 from objstore.iam.state.record_store import CODECS
-from objstore.iam.state.records import (
-    AccessKey,
-    Entity,
-    Kind,
-    ManagedPolicy,
-    PolicyVersion,
-    ServiceAccount,
-    item_key,
-)
-from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.model.objects import Tags
-from objstore.setup import schema
+from objstore.iam.state.records import Entity, Kind, ServiceAccount, item_key
 from objstore.setup.file import Setup
-from objstore.setup.iam_records import DENY_ALL, SECTIONS, IamRecords
+from objstore.setup.iam_records import (
+    KEY_HOLDERS,
+    SECTIONS,
+    IamRecords,
+    RecordKey,
+    declarations_of,
+    key_pair_of,
+    key_states_of,
+)
+from objstore.setup.identity_builder import IdentityBuilder, KeyHistory
 from objstore.setup.identity_restoration import RestorationPlanner
 from objstore.setup.ledger import Ledger
 from objstore.setup.narrowing import Narrowing
@@ -45,21 +41,12 @@ from objstore.setup.plan import (
     differences,
 )
 from objstore.setup.problems import Conflict
-from objstore.setup.quantities import compact, parse_limit
 from objstore.setup.removed_identities import RemovedIdentities
 from objstore.setup.store_services import StoreServices
 
-_KEY_HOLDERS: Final = (Kind.USER, Kind.SERVICE_ACCOUNT)
-_SAFEGUARDS: Final = {
-    Kind.USER: {"permissions_boundary": "boundary"},
-    Kind.SERVICE_ACCOUNT: {"policy": "policy"},
-}
-"""The members of a declaration that only restrict access, and their fields in the record."""
-_YEARS: Final = range(1971, 9999)
-
 
 class IdentityPlanner:
-    """Builds the records that a file declares in `after`, and compares them with those in `before`."""
+    """Adds the changes and steps for the identities of one file to a plan."""
 
     def __init__(
         self,
@@ -67,114 +54,178 @@ class IdentityPlanner:
         setup: Setup,
         plan: Plan,
         before: IamRecords,
-        set_aside: RemovedIdentities,
+        removed: RemovedIdentities,
         ledger: Ledger,
     ) -> None:
-        self._store, self._setup, self._plan, self._before = store, setup, plan, before
-        self._set_aside, self._ledger = set_aside, ledger
-        self._directory, self._now = store.directory, store.directory.now()
+        self._store = store
+        self._directory = store.directory
         self._account = store.root.identity.canonical_id
-        self._wanted = {kind: getattr(setup.file, section) for kind, section in SECTIONS.items()}
-        self._free_keys: set[str] = set()
-        """The access keys in the store that the file may assign."""
-        self._assigned_keys: set[str] = set()
-        self._returning: dict[tuple[Kind, str], Any] = {}
-        """The declared records that were set aside, or that get a key back."""
-        self._grantable: set[KeyPair] = set()
-        """The key pairs that were not revoked: those that are active, were set aside while active, or are new."""
-        self._is_known_file = False
-        self._handed_back: set[tuple[Kind, str]] = set()
-        self.after = IamRecords(store, dict(before.items))
+        self._setup = setup
+        self._plan = plan
+        self._removed = removed
+        self._ledger = ledger
+        self._before = before
+        """The records that the store has before the run."""
+        self._after = IamRecords(store, dict(before.items))
+        """The records that it must have after the run. They start as a copy of the present ones."""
+        self._declared = {kind: declarations_of(setup.file, kind) for kind in SECTIONS}
+        """The file's declarations, by kind and name."""
+        self._manual_again: set[tuple[Kind, str]] = set()
+        """The kinds and names of the identities that get back the form which an operator had given them by hand."""
 
-    async def plan(self, takeovers: OverwrittenValues) -> None:
-        plan, before, after = self._plan, self._before, self.after
-        plan.declared |= {SECTIONS[kind]: set(names) for kind, names in self._wanted.items()}
-        self._note_takeovers(takeovers)
-        self._handed_back = set(self._hand_back(takeovers))
-        entities = list(reconcile(self._wanted, self._owned, _KEY_HOLDERS))
-        for kind, name, is_wanted in entities:
-            plan.stored_keys |= self._pairs(old := before.find(kind, name))
-            if old and not is_wanted:
-                del after.items[kind, name.lower()]
-        self._free_keys = {access_key for access_key, _ in plan.stored_keys}
-        returns = await self._recall()
-        for kind, name, is_wanted in entities:
-            with plan.problems.at(f"{SECTIONS[kind]}.{name}"):
-                (self._declare if is_wanted else self._require_unused)(kind, name)
-            await asyncio.sleep(0)
-        for account in returns.undeclared(before, after):
-            after.items[Kind.SERVICE_ACCOUNT, account.name.lower()] = account
-            entities.append((Kind.SERVICE_ACCOUNT, account.name, True))
-        names = IamRecords(self._store, before.items | after.items)
-        entities += ((kind, name, True) for kind, name in sorted(self._handed_back, key=str))
-        for kind, name, _ in entities:
-            self._compare(kind, name, names)
-            await asyncio.sleep(0)
-        returns.plan_copies(plan, IamRecords(self._store, before.items | self._returning), after)
+    async def plan(self, overwritten: OverwrittenValues) -> IamRecords:
+        """Plan the changes to all identities, and return the IAM records as they will be after the run."""
+        for kind, declarations in self._declared.items():
+            self._plan.declared[SECTIONS[kind]] = set(declarations)
 
-    def _note_takeovers(self, takeovers: OverwrittenValues) -> None:
+        # 1. Save the manual identities that this file overwrites, and restore those that the previous file has overwritten.
+        self._plan_copies_of_manual_records(overwritten)
+        self._restore_manual_records(overwritten)
+
+        # 2. List the identities that the file declares or removes, and take the removed ones out of the planned records.
+        entries = list(reconcile(self._declared, self._owned_names, KEY_HOLDERS))
+        for kind, name, is_wanted in entries:
+            old = self._before.find(kind, name)
+            self._plan.stored_keys |= key_states_of(self._directory, old)
+            if old is not None and not is_wanted:
+                del self._after.items[kind, name.lower()]
+
+        # 3. Find the declared identities that an earlier start has removed, and the declared keys that were revoked.
+        unstored_pairs = set(self._setup.key_pairs()) - self._plan.stored_keys.keys()
+        unknown_pairs = await self._ledger.unknown_pairs(unstored_pairs)
+        restoration = RestorationPlanner(self._store, self._setup, self._removed, unknown_pairs)
+        restored = restoration.restored_records(self._before)
+        key_history = await self._key_history(unknown_pairs, restored)
+
+        # 4. Build the declared records, and then the undeclared service accounts that follow a restored user.
+        await self._build_records(entries, restored, key_history)
+        accounts = restoration.reassigned_service_accounts(self._before, self._after)
+        accounts += restoration.restored_service_accounts(self._after)
+        for account in accounts:
+            self._after.items[Kind.SERVICE_ACCOUNT, account.name.lower()] = account
+
+        # 5. Compare each affected record with the stored one, and plan its writes.
+        affected = [(entry.kind, entry.name) for entry in entries]
+        affected += [(Kind.SERVICE_ACCOUNT, account.name) for account in accounts]
+        affected += sorted(self._manual_again, key=str)
+        all_records = IamRecords(self._store, self._before.items | self._after.items)
+        for kind, name in affected:
+            self._plan_change(kind, name, all_records)
+            await asyncio.sleep(0)  # A large file must not block requests.
+
+        # 6. Save copies of what a start removes, and discard the copies that are no longer needed.
+        before_with_restored = IamRecords(self._store, self._before.items | restored)
+        restoration.plan_copies(self._plan, before_with_restored, self._after)
+        return self._after
+
+    # --- identities that an operator has made by hand
+
+    def _plan_copies_of_manual_records(self, overwritten: OverwrittenValues) -> None:
+        """Plan a copy of each existing record that this file declares and the previous file did not, before it is overwritten."""
         for kind, section in SECTIONS.items():
-            for name in self._wanted[kind].keys() - self._plan.owned.get(section, set()):
-                if record := self._before.find(kind, name):
-                    takeovers.add(f"{section}.{name}", CODECS[kind].encode(record))
+            newly_declared = self._declared[kind].keys() - self._plan.owned.get(section, set())
+            for name in newly_declared:
+                record = self._before.find(kind, name)
+                if record is not None:
+                    overwritten.plan_copy(f"{section}.{name}", manual=CODECS[kind].encode(record))
 
-    def _hand_back(self, takeovers: OverwrittenValues) -> Iterator[tuple[Kind, str]]:
-        """Give the records that the previous file has taken over their manual form. Keys that were revoked since stay so."""
+    def _restore_manual_records(self, overwritten: OverwrittenValues) -> None:
+        """Give each identity that has left the file its earlier, manual form instead of removing it, if there is a copy."""
         for kind, section in SECTIONS.items():
-            owned = self._plan.owned.get(section, set())
-            for name in sorted(owned - self._wanted[kind].keys()):
-                takeover = takeovers.ending.get(f"{section}.{name}")
-                if not (takeover and (present := self._before.find(kind, name))):
+            dropped_names = self._plan.owned.get(section, set()) - self._declared[kind].keys()
+            for name in sorted(dropped_names):
+                copy = overwritten.to_restore.get(f"{section}.{name}")
+                present = self._before.find(kind, name)
+                if copy is None or present is None:
                     continue
-                record = CODECS[kind].decode(takeover.manual)
-                if kind in _KEY_HOLDERS:
-                    pairs = self._pairs(record)
-                    keys = tuple(key for key in present.keys if self._pair(key) in pairs)
-                    record = replace(record, keys=keys)
-                if record.created == present.created and (kind is not Kind.SERVICE_ACCOUNT or keys):
-                    self.after.items[kind, name.lower()] = record
-                    self._plan.notes.append(
-                        f"The {kind.value} {name} existed before a file declared it. It stays, with its earlier permissions."
-                    )
-                    yield kind, name
+                record = self._restorable_form(kind, CODECS[kind].decode(copy.manual), present)
+                if record is None:
+                    continue
+                self._after.items[kind, name.lower()] = record
+                self._manual_again.add((kind, name))
+                self._plan.notes.append(
+                    f"The {kind.value} {name} existed before a file declared it. It stays, with its earlier permissions."
+                )
 
-    async def _recall(self) -> RestorationPlanner:
-        """Find out what earlier runs have set aside, and which of the declared keys were revoked."""
-        stored = self._plan.stored_keys
-        unseen = await self._ledger.unseen({*self._setup.key_pairs()} - stored.keys())
-        returns = RestorationPlanner(self._store, self._setup, self._set_aside, unseen)
-        self._returning = returns.declared(self._before)
-        pairs = dict.fromkeys(unseen, True)
-        for record in self._returning.values():
-            pairs |= self._pairs(record)
-        self._grantable = {pair for pair, is_active in (pairs | stored).items() if is_active}
-        self._is_known_file = await self._ledger.has_had(self._setup.file)
-        return returns
+    def _restorable_form(self, kind: Kind, manual: Any, present: Any) -> Any:
+        """Return the saved `manual` record as it may replace the `present` one, or None if it must not be restored.
 
-    def _owned(self, kind: Kind) -> set[str]:
-        """A removed user takes all its service accounts with it."""
-        owned = self._plan.owned.get(SECTIONS[kind], set())
-        owned = owned - {name for of, name in self._handed_back if of is kind}
-        if kind is not Kind.SERVICE_ACCOUNT:
-            return owned
-        users = (
-            self._before.find(Kind.USER, name)
-            for name in self._owned(Kind.USER) - {*self._wanted[Kind.USER]}
+        It gets only the keys that both records have, in their present state, so a key that was revoked meanwhile stays revoked.
+        """
+        if manual.created != present.created:
+            return None  # The identity was removed, and this is another one of the same name.
+        if kind not in KEY_HOLDERS:
+            return manual
+        manual_pairs = key_states_of(self._directory, manual)
+        keys = [key for key in present.keys if key_pair_of(self._directory, key) in manual_pairs]
+        if kind is Kind.SERVICE_ACCOUNT and not keys:
+            return None  # A service account cannot exist without its key.
+        return replace(manual, keys=tuple(keys))
+
+    # --- the planned records
+
+    def _owned_names(self, kind: Kind) -> set[str]:
+        """Return the names of the records of one kind that the run removes unless the file declares them.
+
+        These are the ones that earlier files declared. A removed user also takes its undeclared service accounts with it.
+        """
+        names = set(self._plan.owned.get(SECTIONS[kind], ()))
+        names -= {name for manual_kind, name in self._manual_again if manual_kind is kind}
+        if kind is Kind.SERVICE_ACCOUNT:
+            removed_users = self._owned_names(Kind.USER) - self._declared[Kind.USER].keys()
+            removed_user_ids = self._before.user_ids(removed_users)
+            for account in self._before.service_accounts():
+                if account.owner_id in removed_user_ids:
+                    names.add(account.name)
+        return names
+
+    async def _key_history(
+        self, unknown_pairs: set[KeyPair], restored: dict[RecordKey, Any]
+    ) -> KeyHistory:
+        """Collect what the builder must know about earlier keys, so that a start does not restore a revoked one.
+
+        A key pair is unrevoked if it is active in the store, was active when a start removed it, or is unknown to the store.
+        """
+        # Each source overrides those before it.
+        is_active_by_pair = dict.fromkeys(unknown_pairs, True)
+        for record in restored.values():
+            is_active_by_pair |= key_states_of(self._directory, record)
+        is_active_by_pair |= self._plan.stored_keys
+        return KeyHistory(
+            reassignable_keys={access_key for access_key, _ in self._plan.stored_keys},
+            unrevoked_pairs={pair for pair, is_active in is_active_by_pair.items() if is_active},
+            is_known_file=await self._ledger.is_known(self._setup.file),
         )
-        ids = {user.entity_id for user in users if user}
-        return owned | {
-            one.name
-            for (of, _), one in self._before.items.items()
-            if of is kind and one.owner_id in ids
-        }
+
+    async def _build_records(
+        self,
+        entries: list[Reconciled[Kind]],
+        restored: dict[RecordKey, Any],
+        key_history: KeyHistory,
+    ) -> None:
+        """Put each declared record into the planned ones, and check that each removed one is unused. Errors become problems."""
+        builder = IdentityBuilder(
+            self._store, self._setup, self._plan, self._before, self._after, key_history
+        )
+        for kind, name, is_wanted in entries:
+            with self._plan.problems.at(f"{SECTIONS[kind]}.{name}"):
+                if is_wanted:
+                    builder.build(kind, name, restored.get((kind, name.lower())))
+                else:
+                    self._require_unused(kind, name)
+            await asyncio.sleep(0)  # A large file must not block requests.
 
     def _require_unused(self, kind: Kind, name: str) -> None:
-        if kind in _KEY_HOLDERS or (record := self._before.find(kind, name)) is None:
+        """Raise `Conflict` if a group or policy that the run removes would still be used by another identity afterwards."""
+        record = self._before.find(kind, name)
+        if kind in KEY_HOLDERS or record is None:
             return
-        reference = record.entity_id if kind is Kind.GROUP else self._before.arn(name)
-        entities = self.after.by_id.values()
+        # Other records refer to a group by its ID, and to a policy by its ARN.
+        reference = record.entity_id if kind is Kind.GROUP else self._before.policy_arn(name)
         holders = [
-            one.name for one in entities if reference in (*one.groups, *one.attached, one.boundary)
+            entity.name
+            for entity in self._after.by_id.values()
+            if reference in (*entity.groups, *entity.attached, entity.boundary)
         ]
         if reference in self._directory.ldap.attached(self._account):
             holders.append("an LDAP user or group")
@@ -183,214 +234,97 @@ class IdentityPlanner:
                 f"it has left the file, but {holders[0]} still has it: detach it, or declare it again"
             )
 
-    # --- declared records
-
-    def _declare(self, kind: Kind, name: str) -> None:
-        key = kind, name.lower()
-        old = self.after.items.get(key) or self._before.items.get(key)
-        if old and old.name != name:
-            self.after.items.setdefault(key, replace(old, name=name))
-            error = ValueError if old.name in self._wanted[kind] else Conflict
-            raise error(f"its name differs from {old.name} only in case")
-        old = self._returning.get(key, old)
-        declared = self._wanted[kind][name]
-        if kind is Kind.SERVICE_ACCOUNT:
-            if (account := self._service_account(name, old, declared)).keys:
-                self.after.items[key] = self._with_safeguards(kind, old, account)
-            return
-        # If the declaration is invalid, the blank record prevents further errors where it is used.
-        self.after.items[key] = old = old or self._blank(kind, name)
-        build: Any = {Kind.POLICY: self._policy, Kind.GROUP: self._group, Kind.USER: self._user}
-        self.after.items[key] = self._with_safeguards(kind, old, build[kind](old, declared))
-
-    def _with_safeguards(self, kind: Kind, old: Any, new: Any) -> Any:
-        """Without these members, the rest of a truncated declaration gives more access than the whole."""
-        if old is None or not self._plan.may_be_truncated:
-            return new
-        for member, name in _SAFEGUARDS.get(kind, {}).items():
-            if getattr(old, name) and not getattr(new, name):
-                self._plan.keep(f"{SECTIONS[kind]}.{old.name}.{member}")
-                new = replace(new, **{name: getattr(old, name)})
-        return new
-
-    def _blank(self, kind: Kind, name: str) -> Entity | ManagedPolicy:
-        parameter = f"{kind.value.capitalize()}Name"
-        Parameters({parameter: name}).new_name(parameter)
-        if kind is Kind.POLICY:
-            version = PolicyVersion(0, DENY_ALL, self._now)
-            return ManagedPolicy(name, new_id("ANPA"), self._now, (version,), default=0, newest=0)
-        return Entity(name, new_id("AIDA" if kind is Kind.USER else "AGPA"), self._now)
-
-    def _policy(self, old: ManagedPolicy, document: object) -> ManagedPolicy:
-        new = PolicyVersion(old.newest + 1, self._text(document), self._now)
-        versions = (*(one for one in old.versions if one.number), new)[-VERSIONS_MAX:]
-        return replace(old, versions=versions, default=new.number, newest=new.number)
-
-    def _group(self, old: Entity, group: schema.Group) -> Entity:
-        return replace(self._with_policies(Kind.GROUP, old, group), is_disabled=not group.enabled)
-
-    def _user(self, old: Entity, user: schema.User) -> Entity:
-        keys = self._keys(old.name, old.keys, user)
-        lost = {key.access_key for key in old.keys} - {key.access_key for key in keys}
-        is_present = self._before.find(Kind.USER, old.name)
-        if lost and is_present and old.name not in self._plan.owned.get("users", ()):
-            raise Conflict(
-                f"the user exists with the key {min(lost)}: name it in access_key or second_key, or remove the key first"
-            )
-        return replace(
-            self._with_policies(Kind.USER, old, user),
-            keys=keys,
-            groups=tuple(
-                self.after.require(Kind.GROUP, name).entity_id for name in sorted({*user.groups})
-            ),
-            boundary=user.permissions_boundary and self.after.arn(user.permissions_boundary),
-            tags=_tags(user.tags),
-            rate_limit=parse_limit(user.limit or schema.Limit()),
-        )
-
-    def _with_policies(
-        self, kind: Kind, old: Entity, declared: schema.User | schema.Group
-    ) -> Entity:
-        inline = {
-            name: self._text(one, PolicyName=name) for name, one in declared.inline_policies.items()
-        }
-        check_inline_size(kind, old.name, inline.values())
-        attached = tuple(sorted({*map(self.after.arn, declared.policies)}))
-        path = Parameters({"Path": declared.path}).path()
-        return replace(old, inline=tuple(inline.items()), attached=attached, path=path)
-
-    def _service_account(
-        self, name: str, old: ServiceAccount | None, declared: schema.ServiceAccount
-    ) -> ServiceAccount:
-        owner, expires = (self._store.root.identity.name, ""), declared.expires
-        if declared.user != schema.ROOT_USER:
-            user = self.after.require(Kind.USER, declared.user)
-            owner = user.name, user.entity_id
-            if not user.keys:
-                self._plan.notes.append(
-                    f"The service account {name} does not work, because its user has no access key."
-                )
-        if expires and expires.year not in _YEARS:
-            raise ValueError("expires must be after 1970 and before 9999")
-        if expires and expires.timestamp() * MS_PER_SECOND <= self._now:
-            self._plan.warnings.append(
-                f"service_accounts.{name}: it expired on {expires:%Y-%m-%d}."
-            )
-        return ServiceAccount(
-            name,
-            old.created if old else self._now,
-            *owner,
-            keys=self._keys(name, old.keys if old else (), declared),
-            policy="" if declared.policy is None else self._text(declared.policy),
-            expires=Instant(int(expires.timestamp()) * MS_PER_SECOND) if expires else None,
-            label=declared.name,
-            description=declared.description,
-        )
-
-    def _keys(
-        self, name: str, old: tuple[AccessKey, ...], holder: schema.User | schema.ServiceAccount
-    ) -> tuple[AccessKey, ...]:
-        directory, stored = self._directory, {key.access_key: key for key in old}
-        keys: list[AccessKey] = []
-        for declared in holder.key_pairs(name):
-            check_access_key(access_key := declared.access_key)
-            if access_key in self._assigned_keys:
-                raise ValueError(f"the access key {access_key} is already in use")
-            if directory.is_key_taken(access_key) and access_key not in self._free_keys:
-                raise Conflict(f"the access key {access_key} is already in use")
-            self._assigned_keys.add(access_key)
-            key = stored.get(access_key) or AccessKey(access_key, b"", self._now)
-            if access_key in self._setup.secrets:
-                key = with_secret(directory, key, self._setup.secrets[access_key])
-            is_active = holder.enabled and declared.enabled
-            if self._stays_revoked(key, is_active=is_active):
-                self._withhold(access_key)
-                keys += filter(None, [stored.get(access_key)])
-            elif not key.secret:
-                raise Conflict(
-                    f'the new key {access_key} needs secret_key = {{ env = "VARIABLE" }}'
-                )
-            elif key.is_active != is_active:
-                keys.append(with_status(directory, key, is_active=is_active))
-            else:
-                keys.append(key)
-        return tuple(keys)
-
-    def _stays_revoked(self, key: AccessKey, *, is_active: bool) -> bool:
-        """A key without any secret must have existed if the store has applied this file before."""
-        if not self._plan.is_unattended:
-            return False
-        if not key.secret:
-            return self._is_known_file
-        return is_active and self._pair(key) not in self._grantable
-
-    def _withhold(self, access_key: str) -> None:
-        self._plan.withheld.append(access_key)
-        self._plan.warnings.append(
-            f"The key {access_key} was removed, disabled or given another secret. A start does not restore it."
-        )
-
-    def _text(self, document: object, **more: str) -> str:
-        parameters = Parameters({"PolicyDocument": compact(document), **more})
-        return managed_policy_text(IamCall(self._store.root, parameters, self._now))
-
     # --- differences and writes
 
-    def _pairs(self, record: object) -> dict[KeyPair, bool]:
-        keys = record.keys if isinstance(record, Entity | ServiceAccount) else ()
-        return {self._pair(key): key.is_active for key in keys}
+    def _plan_change(self, kind: Kind, name: str, all_records: IamRecords) -> None:
+        """Add a change and its steps to the plan if the planned record with this name differs from the stored one.
 
-    def _pair(self, key: AccessKey) -> KeyPair:
-        return key.access_key, self._directory.unsealed(key) or ""
-
-    def _compare(self, kind: Kind, name: str, names: IamRecords) -> None:
-        old, new = self._before.find(kind, name), self.after.find(kind, name)
-        found = differences(names.show(kind, old), names.show(kind, new))
-        secrets, pairs = dict(self._pairs(old).keys()), self._pairs(new)
-        if any(secrets.get(access_key, secret) != secret for access_key, secret in pairs):
-            found.append(SetupDifference("secret_key", "(hidden)", "(hidden, different)"))
-        if old and new and not found and _id_of(old) != _id_of(new):
-            found.append(SetupDifference("user ID", _id_of(old), _id_of(new)))
-        if not found and bool(old) == bool(new):
+        `all_records` has both the stored and the planned records, so that it can show the name for any ID in either.
+        """
+        old = self._before.find(kind, name)
+        new = self._after.find(kind, name)
+        if old is None and new is None:
             return
-        plan, place, expected = self._plan, f"{SECTIONS[kind]}.{name}", [old]
-        plan.changes.append(
-            SetupChange(
-                "update" if old and new else "create" if new else "remove",
-                SECTIONS[kind],
-                name,
-                found,
-            )
-        )
-        write = partial(self._write, kind, name, expected)
-        if old and new:
-            expected.append(Narrowing(self._directory, self._before, self.after).between(old, new))
-            plan.steps.append(Step(Stage.NARROW, place, partial(write, expected[-1])))
-        stage = Stage.GRANT if new else Stage.REVOKE if kind in _KEY_HOLDERS else Stage.FINISH
-        plan.steps.append(
-            Step(stage, place, partial(write, new), frozenset(filter(pairs.get, pairs)))
-        )
+        found = self._differences(kind, old, new, all_records)
+        action: Literal["create", "update", "remove"]
+        if old is None:
+            action = "create"
+        elif new is None:
+            action = "remove"
+        elif found:
+            action = "update"
+        else:
+            return
+        change = SetupChange(action, section=SECTIONS[kind], name=name, differences=found)
+        self._plan.changes.append(change)
+        self._add_steps(kind, name, old, new)
 
-    async def _write(self, kind: Kind, name: str, expected: list[Any], record: Any) -> None:
+    def _differences(
+        self, kind: Kind, old: Any, new: Any, all_records: IamRecords
+    ) -> list[SetupDifference]:
+        """Return how two forms of a record differ in the file's notation, without revealing a secret. Either may be None."""
+        found = differences(all_records.show(kind, old), all_records.show(kind, new))
+        # The notation has neither secrets nor IDs, so they are compared separately.
+        if self._has_changed_secret(old, new):
+            found.append(SetupDifference("secret_key", old="(hidden)", new="(hidden, different)"))
+        if old and new and not found and _id_of(old) != _id_of(new):
+            found.append(SetupDifference("user ID", old=_id_of(old), new=_id_of(new)))
+        return found
+
+    def _has_changed_secret(self, old: Any, new: Any) -> bool:
+        """Return whether an access key that both forms of a record have gets another secret."""
+        old_pairs = key_states_of(self._directory, old).keys()
+        old_secrets = dict(old_pairs)
+        for access_key, new_secret in key_states_of(self._directory, new):
+            if access_key in old_secrets and old_secrets[access_key] != new_secret:
+                return True
+        return False
+
+    def _add_steps(self, kind: Kind, name: str, old: Any, new: Any) -> None:
+        """Add the steps that turn the stored record `old` into `new`. None stands for a record that does not exist.
+
+        An update takes two writes: first the narrowed form, which allows only what both forms do, and later the new form.
+        """
+        place = f"{SECTIONS[kind]}.{name}"
+        expected_forms = [old]
+        if old is not None and new is not None:
+            narrowed = Narrowing(self._directory, self._before, self._after).between(old, new)
+            expected_forms.append(narrowed)
+            narrow = partial(self._write, kind, name, narrowed, expected_forms)
+            self._plan.steps.append(Step(Stage.NARROW, place, narrow))
+
+        if new is not None:
+            stage = Stage.GRANT
+        elif kind in KEY_HOLDERS:
+            stage = Stage.REVOKE
+        else:
+            stage = Stage.FINISH  # A group or policy may deny something, so it is removed late.
+        key_states = key_states_of(self._directory, new)
+        active_keys = frozenset(pair for pair, is_active in key_states.items() if is_active)
+        write = partial(self._write, kind, name, new, expected_forms)
+        self._plan.steps.append(Step(stage, place, write, active_keys))
+
+    async def _write(self, kind: Kind, name: str, record: Any, expected_forms: list[Any]) -> None:
+        """Store a record, or remove the stored one if `record` is None.
+
+        Raises `ConcurrentModification` unless the stored record is one of `expected_forms`, in which None stands for no record.
+        """
         item = await self._store.control.get(item_key(self._account, kind, name))
-        if (item and CODECS[kind].decode(item.value)) not in expected:
+        stored = CODECS[kind].decode(item.value) if item else None
+        if stored not in expected_forms:
             raise ConcurrentModification("Another request has changed it meanwhile.")
         revision = item.revision if item else 0
-        if record:
-            await self._directory.save(self._account, kind, record, revision)
-        else:
+        if record is None:
+            # A final removal would also delete the copy that a start has just saved.
             await self._directory.remove(self._account, kind, name, revision, is_final=False)
+        else:
+            await self._directory.save(self._account, kind, record, revision)
 
 
 def _id_of(record: object) -> str:
-    """Return the ID of a user or group, or of the user of a service account."""
-    return (
-        record.owner_id if isinstance(record, ServiceAccount) else getattr(record, "entity_id", "")
-    )
-
-
-def _tags(tags: Mapping[str, str]) -> Tags:
-    form: dict[str, str] = {}
-    for number, (key, value) in enumerate(tags.items(), 1):
-        form |= {f"Tags.member.{number}.Key": key, f"Tags.member.{number}.Value": value}
-    return Parameters(form).tags()
+    """Return the ID of a user or group, or of the user of a service account. For a policy, return an empty string."""
+    if isinstance(record, ServiceAccount):
+        return record.owner_id
+    if isinstance(record, Entity):
+        return record.entity_id
+    return ""

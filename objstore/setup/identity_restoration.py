@@ -1,143 +1,228 @@
-"""Decides which records a run brings back from those that were set aside, which it sets aside, and which it discards."""
+"""The rules for the copies of removed identities (`removed_identities.py`): which ones a run restores, saves and discards.
+
+`before` and `after` are the IAM records before the run, and as planned for its end.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from objstore.iam.state.records import Entity, Kind, ServiceAccount
 from objstore.model.plural import counted
 from objstore.setup.file import Setup
-from objstore.setup.iam_records import SECTIONS, IamRecords
+from objstore.setup.iam_records import KEY_HOLDERS, SECTIONS, IamRecords, RecordKey, declarations_of
 from objstore.setup.plan import KeyPair, Plan
-from objstore.setup.removed_identities import RemovedIdentities, Section
+from objstore.setup.removed_identities import CopyKind, RemovedIdentities
 from objstore.setup.store_services import StoreServices
 
 
+class _Copy(NamedTuple):
+    """A copy that a run saves."""
+
+    kind: CopyKind
+    name: str
+    record: Any
+
+
 class RestorationPlanner:
-    """`unseen` are the file's key pairs that the store has never had."""
+    """Decides for one run which removed identities return, and which copies are saved and discarded."""
 
     def __init__(
         self,
         store: StoreServices,
         setup: Setup,
-        set_aside: RemovedIdentities,
-        unseen: Collection[KeyPair],
+        removed: RemovedIdentities,
+        unknown_pairs: Collection[KeyPair],
     ) -> None:
-        self._store, self._setup, self._set_aside = store, setup, set_aside
-        self._unseen = dict(unseen)
-        """The secret of each new pair, by access key."""
+        """Prepare for one run. `unknown_pairs` are the file's key pairs that the store has never had."""
+        self._directory = store.directory
+        self._file = setup.file
+        self._removed = removed
+        self._unknown_secrets = dict(unknown_pairs)
+        """The secret of each unknown key pair, by access key."""
 
-    def declared(self, before: IamRecords) -> dict[tuple[Kind, str], Any]:
-        """Return the declared records that come back, and the users that get a key back, by kind and lowercase name."""
-        found = {
-            (kind, name.lower()): record
-            for kind, section in SECTIONS.items()
-            for name, record in self._set_aside.items[Section(kind.value)].items()
-            if name in getattr(self._setup.file, section)
-            and (kind, name.lower()) not in before.items
-            and not self._is_namesake(kind, record)
-        }
-        for name, copy in self._set_aside.items[Section.USER].items():
+    # --- restoring what the file declares
+
+    def restored_records(self, before: IamRecords) -> dict[RecordKey, Any]:
+        """Return the declared records that come back from a copy, and the users that get their earlier ID or a key back.
+
+        The file's declaration is applied on top of such a record, in place of the stored or a blank one.
+        """
+        restored = self._records_declared_again(before)
+        restored |= self._users_with_earlier_id(before)
+        for access_key, copy in self._removed.copies[CopyKind.KEY].items():
+            record_key = (Kind.USER, copy.name.lower())
+            user = restored.get(record_key) or before.items.get(record_key)
+            if user is None or user.entity_id != copy.entity_id:
+                continue  # The user that had this key no longer exists.
+            if self._declares_missing_key(user, access_key):
+                restored[record_key] = replace(user, keys=user.keys + copy.keys)
+        return restored
+
+    def _records_declared_again(self, before: IamRecords) -> dict[RecordKey, Any]:
+        """Return the copies of the removed records that the file declares again, and that are still missing from the store."""
+        records = {}
+        for kind in SECTIONS:
+            declarations = declarations_of(self._file, kind)
+            for name, copy in self._removed.copies[CopyKind(kind.value)].items():
+                record_key = (kind, name.lower())
+                if name not in declarations or record_key in before.items:
+                    continue
+                if not self._declares_different_holder(kind, copy):
+                    records[record_key] = copy
+        return records
+
+    def _users_with_earlier_id(self, before: IamRecords) -> dict[RecordKey, Any]:
+        """Return the declared users that an operator has created again after their removal, each with its earlier ID.
+
+        Creating a user gives it a new ID, which bucket policies do not refer to. A shared secret shows that it is the same user.
+        """
+        users = {}
+        for name, copy in self._removed.copies[CopyKind.USER].items():
             user = before.find(Kind.USER, name)
-            if (
-                user
-                and name in self._setup.file.users
-                and self._secrets(user) & self._secrets(copy)
-            ):
-                # An operator has created the missing user again, which gave it another ID.
-                found[Kind.USER, name.lower()] = replace(user, entity_id=copy.entity_id)
-        for access_key, copy in self._set_aside.items[Section.KEY].items():
-            place = Kind.USER, copy.name.lower()
-            user = found.get(place) or before.items.get(place)
-            if user and user.entity_id == copy.entity_id and self._declares(user, access_key):
-                found[place] = replace(user, keys=(*user.keys, *copy.keys))
-        return found
+            if user is None or name not in self._file.users:
+                continue
+            if self._secrets_of(user) & self._secrets_of(copy):
+                users[Kind.USER, name.lower()] = replace(user, entity_id=copy.entity_id)
+        return users
 
-    def _is_namesake(self, kind: Kind, copy: Any) -> bool:
-        """A declaration that has only new secrets is another person or program, and must not inherit access."""
-        if kind not in (Kind.USER, Kind.SERVICE_ACCOUNT):
+    def _declares_different_holder(self, kind: Kind, copy: Any) -> bool:
+        """Return whether the file uses the name of a removed user or service account for another person or program.
+
+        That is assumed if the declaration has keys, and all their secrets are new. It must then not inherit the copy's access.
+        """
+        if kind not in KEY_HOLDERS:
             return False
-        keys = getattr(self._setup.file, SECTIONS[kind])[copy.name].key_pairs(copy.name)
-        return bool(keys) and all(self._is_new_to(copy, key.access_key) for key in keys)
+        declaration = declarations_of(self._file, kind)[copy.name]
+        keys = declaration.key_pairs(copy.name)
+        if not keys:
+            return False
+        return all(self._has_new_secret(key.access_key, copy) for key in keys)
 
-    def _is_new_to(self, holder: Entity | ServiceAccount, access_key: str) -> bool:
-        return access_key in self._unseen and self._unseen[access_key] not in self._secrets(holder)
+    def _has_new_secret(self, access_key: str, holder: Entity | ServiceAccount) -> bool:
+        """Return whether the file's key pair for this access key is new to the store, and its secret is none of the holder's."""
+        if access_key not in self._unknown_secrets:
+            return False
+        return self._unknown_secrets[access_key] not in self._secrets_of(holder)
 
-    def _secrets(self, holder: Entity | ServiceAccount) -> set[str | None]:
-        return {*map(self._store.directory.unsealed, holder.keys)}
+    def _secrets_of(self, holder: Entity | ServiceAccount) -> set[str | None]:
+        """Return the decrypted secrets of the holder's keys. None stands for a secret that cannot be decrypted."""
+        return {self._directory.unsealed(key) for key in holder.keys}
 
-    def _declares(self, user: Entity, access_key: str) -> bool:
-        declared = self._setup.file.users.get(user.name)
-        keys = {key.access_key for key in declared.key_pairs(user.name)} if declared else set()
-        return access_key in keys - {key.access_key for key in user.keys}
+    def _declares_missing_key(self, user: Entity, access_key: str) -> bool:
+        """Return whether the file declares this access key for the user, while the user's record lacks it."""
+        declaration = self._file.users.get(user.name)
+        if declaration is None:
+            return False
+        declared_keys = {key.access_key for key in declaration.key_pairs(user.name)}
+        present_keys = {key.access_key for key in user.keys}
+        return access_key in declared_keys and access_key not in present_keys
 
-    def undeclared(self, before: IamRecords, after: IamRecords) -> Iterator[ServiceAccount]:
-        """Yield the service accounts that come back with their users, and those whose user gets its earlier ID back."""
-        taken = _access_keys(after)
-        users = (after.find(Kind.USER, name) for name in self._setup.file.users)
-        ids = {user.entity_id for user in users if user}
-        for account in [one for one in after.items.values() if isinstance(one, ServiceAccount)]:
-            owner = before.by_id.get(account.owner_id)
-            user = owner and after.find(Kind.USER, owner.name)
-            if user and user.entity_id != account.owner_id:
-                yield replace(account, owner_id=user.entity_id)
-        for name, account in self._set_aside.items[Section.UNDECLARED].items():
-            is_taken = name in taken or self._store.directory.is_key_taken(name)
-            is_free = not is_taken and (Kind.SERVICE_ACCOUNT, name.lower()) not in after.items
-            if is_free and account.owner_id in ids:
-                yield account
+    # --- restoring what the file does not declare
+
+    def reassigned_service_accounts(
+        self, before: IamRecords, after: IamRecords
+    ) -> list[ServiceAccount]:
+        """Return the service accounts whose user gets its earlier ID back in this run, changed to refer to that ID."""
+        accounts = []
+        for account in after.service_accounts():
+            old_user = before.by_id.get(account.owner_id)
+            if old_user is None:
+                continue
+            new_user = after.find(Kind.USER, old_user.name)
+            if new_user and new_user.entity_id != account.owner_id:
+                accounts.append(replace(account, owner_id=new_user.entity_id))
+        return accounts
+
+    def restored_service_accounts(self, after: IamRecords) -> list[ServiceAccount]:
+        """Return the undeclared service accounts that were removed with a user whom the file declares again.
+
+        One whose access key has been given to another identity meanwhile does not come back.
+        """
+        declared_user_ids = after.user_ids(self._file.users)
+        planned_keys = after.access_keys()
+        accounts = []
+        for access_key, copy in self._removed.copies[CopyKind.UNDECLARED_SERVICE_ACCOUNT].items():
+            is_key_taken = access_key in planned_keys or self._directory.is_key_taken(access_key)
+            is_name_taken = (Kind.SERVICE_ACCOUNT, access_key.lower()) in after.items
+            if copy.owner_id in declared_user_ids and not is_key_taken and not is_name_taken:
+                accounts.append(copy)
+        return accounts
+
+    # --- saving and discarding copies
 
     def plan_copies(self, plan: Plan, before: IamRecords, after: IamRecords) -> None:
-        """Add the steps that set removed records aside, and those that discard the copies which are no longer needed.
+        """Add the steps that save copies of what a start removes, and those that discard the copies which are no longer needed.
 
-        `before` includes the records that come back, because they can lose a key on the way.
+        `before` must include the restored records, because they can lose a key in the same run.
         """
-        set_aside, present = self._set_aside, _access_keys(after)
-        if plan.is_unattended:
-            plan.steps += (set_aside.keep(*one) for one in self._removed(plan, before, after))
-        final = []
-        for section, name in set_aside.names():
-            if section in (Section.POLICY, Section.GROUP, Section.USER):
-                is_present = (Kind(section.value), name.lower()) in after.items
+        if plan.is_at_start:
+            for copy in self._copies_to_save(plan, before, after):
+                plan.steps.append(self._removed.step_to_save(copy.kind, copy.name, copy.record))
+        self._plan_discards(plan, after)
+
+    def _copies_to_save(self, plan: Plan, before: IamRecords, after: IamRecords) -> Iterator[_Copy]:
+        """Yield a copy of each record and each user's key that the run removes.
+
+        A key that moves to another holder is not copied, because the copy would outlive its revocation there.
+        """
+        planned_keys = after.access_keys()
+        for (kind, lowercase_name), old in before.items.items():
+            new = after.items.get((kind, lowercase_name))
+            if kind is Kind.USER:
+                yield from self._copies_of_user(old, new, planned_keys)
+            elif new is not None:
+                continue
+            elif kind is not Kind.SERVICE_ACCOUNT:
+                yield _Copy(CopyKind(kind.value), old.name, old)
+            elif old.name in planned_keys:
+                continue  # The service account's key has moved to a user.
+            elif old.name in plan.owned.get(SECTIONS[kind], ()):
+                yield _Copy(CopyKind.SERVICE_ACCOUNT, old.name, old)
             else:
-                is_present = name in present
-            if is_present or not plan.is_unattended:
-                plan.steps.append(set_aside.discard(section, name))
-            if not (is_present or plan.is_unattended):
-                final.append(name)
-        if final:
+                yield _Copy(CopyKind.UNDECLARED_SERVICE_ACCOUNT, old.name, old)
+
+    def _copies_of_user(
+        self, old: Entity, new: Entity | None, planned_keys: set[str]
+    ) -> list[_Copy]:
+        """Return a copy of the user if the run removes it (`new` is None), and otherwise a copy of each key that it loses.
+
+        `planned_keys` are the access keys that any identity has after the run. They do not count as lost.
+        """
+        lost_keys = tuple(key for key in old.keys if key.access_key not in planned_keys)
+        if new is None:
+            return [_Copy(CopyKind.USER, old.name, replace(old, keys=lost_keys))]
+        if not lost_keys:
+            return []
+        # A key that gives way to a new secret was rotated on purpose, and must not return. No truncation can add a secret.
+        if any(self._has_new_secret(key.access_key, old) for key in new.keys):
+            return []
+        return [_Copy(CopyKind.KEY, key.access_key, replace(old, keys=(key,))) for key in lost_keys]
+
+    def _plan_discards(self, plan: Plan, after: IamRecords) -> None:
+        """Add a step to discard each copy whose identity or key exists after the run.
+
+        A run of `objstore-node apply` discards the other copies too, and gets a note that their removal becomes final.
+        """
+        planned_keys = after.access_keys()
+        finally_removed = []
+        for kind, copies in self._removed.copies.items():
+            for name in copies:
+                if kind in (CopyKind.POLICY, CopyKind.GROUP, CopyKind.USER):
+                    exists_again = (kind.record_kind, name.lower()) in after.items
+                else:  # The other copies are named by an access key.
+                    exists_again = name in planned_keys
+                if exists_again:
+                    plan.steps.append(self._removed.step_to_discard(kind, name))
+                elif not plan.is_at_start:
+                    plan.steps.append(self._removed.step_to_discard(kind, name))
+                    finally_removed.append(name)
+        if finally_removed:
+            count = counted(len(finally_removed), "identity", "identities")
             plan.notes.append(
-                f"A server's start has removed {counted(len(final), 'identity', 'identities')}, such as {min(final)}. "
+                f"A server's start has removed {count}, such as {min(finally_removed)}. "
                 "This run makes that final: an earlier file will not bring them back."
             )
-
-    def _removed(
-        self, plan: Plan, before: IamRecords, after: IamRecords
-    ) -> Iterator[tuple[Section, str, Any]]:
-        """A key that moves to another holder is not copied, because the copy would outlive its revocation there."""
-        present = _access_keys(after)
-        for (kind, lowercase), old in before.items.items():
-            new = after.items.get((kind, lowercase))
-            if kind is Kind.USER:
-                gone = tuple(key for key in old.keys if key.access_key not in present)
-                if new is None:
-                    yield Section.USER, old.name, replace(old, keys=gone)
-                elif gone and not self._has_new_secret(old, new):
-                    yield from ((Section.KEY, k.access_key, replace(old, keys=(k,))) for k in gone)
-            elif new is None and kind is not Kind.SERVICE_ACCOUNT:
-                yield Section(kind.value), old.name, old
-            elif new is None and old.name not in present:
-                was_declared = old.name in plan.owned.get(SECTIONS[kind], ())
-                yield Section.SERVICE_ACCOUNT if was_declared else Section.UNDECLARED, old.name, old
-
-    def _has_new_secret(self, old: Entity, new: Entity) -> bool:
-        """A key that gives way to a new secret was rotated on purpose. No truncation can do that."""
-        return any(self._is_new_to(old, key.access_key) for key in new.keys)
-
-
-def _access_keys(records: IamRecords) -> set[str]:
-    holders = (one for one in records.items.values() if isinstance(one, Entity | ServiceAccount))
-    return {key.access_key for holder in holders for key in holder.keys}

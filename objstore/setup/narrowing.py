@@ -1,8 +1,11 @@
-"""The intermediate form of a changed IAM record, which gives no more access than its old or its new form (`plan.py`)."""
+"""The narrowed form of a changed IAM record, which gives no more access than either its old or its new form.
+
+A run writes this form before it changes any bucket policy or grants anything. `plan.py` explains why.
+"""
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -13,48 +16,79 @@ from objstore.policy.intersection import intersection
 from objstore.setup.iam_records import DENY_ALL, IamRecords
 
 _ALLOW_ALL: Final = '{"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}'
-_INLINE_NAME: Final = "unfinished-setup"
+_INLINE_POLICY_NAME: Final = "unfinished-setup"
+"""The name of the only policy of a narrowed user or group. An operator sees it after an interrupted run."""
 
 
-class Narrowing(NamedTuple):
-    """Narrows records between two states of an account."""
+class Narrowing:
+    """Computes narrowed records. `before` and `after` are the account's records before and after the run."""
 
-    directory: Directory
-    before: IamRecords
-    after: IamRecords
+    def __init__(self, directory: Directory, before: IamRecords, after: IamRecords) -> None:
+        self._directory = directory
+        self._before = before
+        self._after = after
 
     def between(self, old: Any, new: Any) -> Any:
+        """Return a form of a policy, service account, user or group that allows only what both `old` and `new` allow."""
         if isinstance(old, ManagedPolicy):
-            version = replace(new.versions[-1], text=intersection([old.text], [new.text]))
-            return replace(new, versions=(*new.versions[:-1], version))
+            return _narrow_policy(old, new)
         if isinstance(old, ServiceAccount):
-            return self._service_account(old, new)
-        return replace(self._permissions(old, new), keys=self._keys(old, new))
+            return _narrow_service_account(old, new)
+        entity = self._with_shared_permissions(old, new)
+        return replace(entity, keys=self._shared_keys(old, new))
 
-    def _service_account(self, old: ServiceAccount, new: ServiceAccount) -> ServiceAccount:
-        policy = intersection([old.policy or _ALLOW_ALL], [new.policy or _ALLOW_ALL])
-        is_same_key = (old.keys, old.owner_id) == (new.keys, new.owner_id)
-        expires = min(filter(None, (old.expires, new.expires)), default=None)
-        return replace(old, policy=policy if is_same_key else DENY_ALL, expires=expires)
+    def _with_shared_permissions(self, old: Entity, new: Entity) -> Entity:
+        """Return the old user or group with a single inline policy, which allows only what both forms are allowed.
 
-    def _permissions(self, old: Entity, new: Entity) -> Entity:
-        if (old.boundary, old.path, dict(old.tags)) != (new.boundary, new.path, dict(new.tags)):
-            policy = DENY_ALL  # Any statement may depend on these.
-        else:
-            policy = intersection(self.before.policies_of(old), self.after.policies_of(new))
-        return replace(
-            old, inline=((_INLINE_NAME, policy),), attached=(), groups=(), is_disabled=False
+        It has no attached policies and no groups, so later writes to those do not change its access.
+        """
+        has_same_attributes = (
+            old.boundary == new.boundary
+            and old.path == new.path
+            and dict(old.tags) == dict(new.tags)
         )
+        if has_same_attributes:
+            old_policies = self._before.policies_of(old)
+            new_policies = self._after.policies_of(new)
+            policy = intersection(old_policies, new_policies)
+        else:
+            policy = DENY_ALL  # The effect of any statement may depend on these attributes.
+        inline = ((_INLINE_POLICY_NAME, policy),)
+        return replace(old, inline=inline, attached=(), groups=(), is_disabled=False)
 
-    def _keys(self, old: Entity, new: Entity) -> tuple[AccessKey, ...]:
-        unsealed = self.directory.unsealed
-        kept = [
-            two if one.is_active else one
-            for one in old.keys
-            for two in new.keys
-            if (one.access_key, unsealed(one)) == (two.access_key, unsealed(two))
-        ]
-        if old.has_active_key and new.has_active_key and not kept:
-            # A random key keeps the user's service accounts working.
-            kept.append(new_key(self.directory, old.created)[0])
-        return tuple(kept)
+    def _shared_keys(self, old: Entity, new: Entity) -> tuple[AccessKey, ...]:
+        """Return the keys that both forms of a user have with the same secret. Each is active only if it is active in both."""
+        new_by_access_key = {key.access_key: key for key in new.keys}
+        keys = []
+        for old_key in old.keys:
+            counterpart = new_by_access_key.get(old_key.access_key)
+            if counterpart is None:
+                continue
+            if self._directory.unsealed(old_key) == self._directory.unsealed(counterpart):
+                keys.append(counterpart if old_key.is_active else old_key)
+        if not keys and old.has_active_key and new.has_active_key:
+            # The service accounts of a user work only while it has an active key. A random key keeps them working.
+            random_key, _secret = new_key(self._directory, old.created)
+            keys.append(random_key)
+        return tuple(keys)
+
+
+def _narrow_policy(old: ManagedPolicy, new: ManagedPolicy) -> ManagedPolicy:
+    """Return the new managed policy, with its latest version reduced to what both the old and the new document allow."""
+    *earlier_versions, latest = new.versions
+    narrowed = replace(latest, text=intersection([old.text], [new.text]))
+    return replace(new, versions=(*earlier_versions, narrowed))
+
+
+def _narrow_service_account(old: ServiceAccount, new: ServiceAccount) -> ServiceAccount:
+    """Return the old service account, limited to what both session policies allow and to the earlier expiry time.
+
+    If its key or its user changes, it is allowed nothing.
+    """
+    if old.keys == new.keys and old.owner_id == new.owner_id:
+        # A service account without a session policy has all permissions of its user.
+        policy = intersection([old.policy or _ALLOW_ALL], [new.policy or _ALLOW_ALL])
+    else:
+        policy = DENY_ALL
+    expiry_times = [expires for expires in (old.expires, new.expires) if expires]
+    return replace(old, policy=policy, expires=min(expiry_times, default=None))

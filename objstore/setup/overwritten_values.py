@@ -1,7 +1,10 @@
-"""The manual settings and identities that a server's start has overwritten, kept for the return of the previous file.
+"""Copies of the manually made bucket settings and identities that a server's start has overwritten.
 
-That file does not declare them, so it could not restore them by itself. A wrong file would leave a bucket public, or take a
-user away with it. `objstore-node apply` discards these items (`docs/formats/control.md`).
+If a start applies a wrong file, the operator puts the previous file back. That file does not declare the manual values, so it
+could not restore them by itself: a bucket would stay public, or a user would be removed together with the wrong file. A start
+therefore saves each value that it overwrites, and the return of the previous file restores it.
+
+`objstore-node apply` discards all copies. `docs/formats/control.md` describes them under `taken-over`.
 """
 
 from __future__ import annotations
@@ -18,41 +21,59 @@ from objstore.setup.store_services import StoreServices
 
 
 class OverwrittenValue(msgspec.Struct, frozen=True, array_like=True):
-    """One bucket setting or IAM record."""
+    """The stored copy of one bucket setting or IAM record."""
 
     previous_file: str
-    """The digest of the file that was applied before."""
+    """The digest of the file that was applied before the start. Its return restores the value."""
     manual: bytes
-    """An IAM record, or a bucket setting as JSON in the file's notation."""
+    """The overwritten value: an encoded IAM record, or a bucket setting as JSON in the file's notation."""
     written: bytes = b""
-    """The value that the start gave a bucket setting. A later manual change is not undone."""
+    """The value that the start gave a bucket setting. If the setting has changed again since, it is not restored."""
 
 
 _CODEC: Final = RecordCodec(OverwrittenValue, version=1)
 
 
 class OverwrittenValues:
-    """The stored items of one run. Their names are places in a file, such as `users.amy` or `buckets.logs.policy`."""
+    """Reads the copies for one run, and adds the steps that save and discard them to its plan.
 
-    def __init__(self, store: StoreServices, plan: Plan, previous_file: str) -> None:
-        self._control, self._plan, self._previous_file = store.control, plan, previous_file
-        self._key = partial(set_aside_key, store.root.identity.canonical_id, "taken-over")
-        self.ending: dict[str, OverwrittenValue] = {}
-        """The takeovers that followed this run's file, and that the run undoes."""
+    A copy is named by its place in a file, such as `users.amy` or `buckets.logs.policy`.
+    """
 
-    async def read(self, file: str) -> None:
-        """`file` is the digest of this run's file."""
-        for item in await self._control.list(self._key("")):
-            place, takeover = item.key.removeprefix(self._key("")), _CODEC.decode(item.value)
-            if takeover.previous_file == file:
-                self.ending[place] = takeover
-            if place in self.ending or not self._plan.is_unattended:
-                discard = partial(self._control.delete, item.key)
-                self._plan.steps.append(Step(Stage.DISCARD, f"the copy of {place}", discard))
+    def __init__(self, store: StoreServices, plan: Plan, previous_file_digest: str) -> None:
+        """Prepare for one run. `previous_file_digest` is empty if the store has had no setup file."""
+        self._control = store.control
+        self._plan = plan
+        self._previous_file_digest = previous_file_digest
+        self._key_prefix = set_aside_key(store.root.identity.canonical_id, "taken-over", "")
+        self.to_restore: dict[str, OverwrittenValue] = {}
+        """The copies that wait for the return of this run's file, by place. `load` fills it."""
 
-    def add(self, place: str, manual: bytes, written: bytes = b"") -> None:
-        """A store's first file has no predecessor that could return."""
-        if self._plan.is_unattended and self._previous_file and place not in self.ending:
-            value = _CODEC.encode(OverwrittenValue(self._previous_file, manual, written))
-            write = partial(self._control.put, self._key(place), value)
-            self._plan.steps.append(Step(Stage.SET_ASIDE, f"the copy of {place}", write))
+    async def load(self, file_digest: str) -> None:
+        """Find the copies that the file with this digest restores, and plan to discard them at the end of the run.
+
+        A run of `objstore-node apply` also discards all other copies.
+        """
+        for item in await self._control.list(self._key_prefix):
+            place = item.key.removeprefix(self._key_prefix)
+            copy = _CODEC.decode(item.value)
+            is_restored = copy.previous_file == file_digest
+            if is_restored:
+                self.to_restore[place] = copy
+            if is_restored or not self._plan.is_at_start:
+                delete = partial(self._control.delete, item.key)
+                self._plan.steps.append(Step(Stage.DISCARD, f"the copy of {place}", delete))
+
+    def plan_copy(self, place: str, *, manual: bytes, written: bytes = b"") -> None:
+        """If a server's start makes the run, add a step that saves the `manual` value before `written` replaces it."""
+        if not self._plan.is_at_start:
+            return
+        if not self._previous_file_digest:
+            return  # A store's first file has no predecessor that could return.
+        if place in self.to_restore:
+            return  # This run discards the copy of that place.
+        copy = OverwrittenValue(
+            previous_file=self._previous_file_digest, manual=manual, written=written
+        )
+        write = partial(self._control.put, self._key_prefix + place, _CODEC.encode(copy))
+        self._plan.steps.append(Step(Stage.SET_ASIDE, f"the copy of {place}", write))

@@ -1,8 +1,8 @@
 """A plan: how a store differs from a setup file, and the writes that remove the differences. Planning only reads.
 
-The control store changes one record at a time, and a mix of old and new records can allow what neither file does, as when a Deny
-moves to another policy. So each changed identity is first narrowed to what both files allow. Until the bucket policies change,
-access is therefore within the old file's, and afterwards within the new file's, wherever the run stops.
+The control store changes one record at a time. A mix of old and new records can allow what neither file does, for example when a
+Deny moves to another policy. Each changed identity is therefore first narrowed to what both files allow. This guarantees that,
+wherever a run stops, access is within the old file's until the bucket policies change, and within the new file's afterwards.
 """
 
 from __future__ import annotations
@@ -17,31 +17,41 @@ from msgspec import Struct
 from objstore.setup.problems import Problems
 
 Owned: TypeAlias = dict[str, set[str]]
-"""What a file declares: the names in each section, and the settings of each `buckets.NAME`."""
+"""The names that a file declares, by their place: `{"users": {"amy"}, "buckets": {"logs"}, "buckets.logs": {"policy"}}`."""
 KeyPair: TypeAlias = tuple[str, str]
+"""An access key and its secret key."""
 
 
 class Stage(IntEnum):
-    """The order of writes. The first and the last stage change the copies from which a later run can restore something."""
+    """The groups of writes in a run, in their order."""
 
     SET_ASIDE = auto()
+    """Save copies of what a server's start is about to remove or overwrite."""
     REVOKE = auto()
+    """Remove users and service accounts."""
     CONFIGURE = auto()
+    """Write the bucket settings that grant no access. A new bucket that has such settings is created first, and denies all."""
     NARROW = auto()
+    """Reduce each changed identity to what both files allow."""
     BUCKETS = auto()
+    """Write the bucket records, which include the bucket policies."""
     GRANT = auto()
+    """Give the new and the changed identities their declared form."""
     FINISH = auto()
-    """Removals of settings, and settings that depend on other buckets."""
+    """Remove groups, policies and bucket settings, suspend versioning, and write the settings that depend on other buckets."""
     DISCARD = auto()
+    """Delete the saved copies that are no longer needed."""
 
 
 class Step(NamedTuple):
-    """One write, and the keys that it makes valid."""
+    """One write of a run."""
 
     stage: Stage
     place: str
+    """What the write changes, such as `users.amy`, for the message if it fails."""
     write: Callable[[], Awaitable[object]]
-    keys: frozenset[KeyPair] = frozenset()
+    active_keys: frozenset[KeyPair] = frozenset()
+    """The key pairs that are valid after the write. The runner marks them as known."""
 
 
 class SetupDifference(Struct, frozen=True):
@@ -63,79 +73,111 @@ class SetupChange(Struct, frozen=True):
 
 @dataclass
 class Plan:
-    """The planners of identities and buckets add to it."""
+    """The circumstances of one run, and the results that the planners of identities and buckets add to it."""
 
-    previous: Owned
-    """What earlier files declared."""
-    serial: int = 0
-    """The serial of the previous file, if its run is complete."""
-    is_unattended: bool = False
-    """Whether a server's start makes the run. It sets aside what it removes, and restores no revoked key."""
+    previously_owned: Owned
+    """The names that the previous file declared. After an interrupted run, also those of the files before it."""
+    applied_serial: int = 0
+    """The serial of the previous file. It is 0 if that file has none, or if its run is incomplete."""
+    is_at_start: bool = False
+    """Whether a server's start makes the run. Such a run saves a copy of what it removes, and restores no revoked key."""
     may_be_truncated: bool = False
-    """Whether a start applies a file that has no serial and that the store has never had. It removes no safeguard."""
+    """Whether a start applies a file that has no serial and that the store has never had. Such a run removes no safeguard."""
     is_for_tests: bool = False
-    """Whether policies may name principals that only the production store has."""
+    """Whether a test server makes the run. Policies may then name principals that only the production store has."""
+
     owned: Owned = field(init=False)
-    """`previous`, and the temporary settings of this run."""
-    problems: Problems = field(default_factory=Problems)
+    """`previously_owned`, and the temporary bucket policies of this run. What is owned but not declared gets removed."""
     declared: Owned = field(default_factory=dict)
+    """The names that this file declares, and the kept safeguards of buckets. The next run finds them in `previously_owned`."""
     changes: list[SetupChange] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
-    """The parts of the file that probably do not mean what their author wanted."""
-    withheld: list[str] = field(default_factory=list)
-    """The declared access keys that stay revoked."""
-    kept: list[str] = field(default_factory=list)
-    """The places of the safeguards that have left the file and stay."""
     steps: list[Step] = field(default_factory=list)
+    problems: Problems = field(default_factory=Problems)
+    """The errors in the file. A plan that has any must not be carried out."""
+    notes: list[str] = field(default_factory=list)
+    """Sentences about consequences that the operator may not expect."""
+    warnings: list[str] = field(default_factory=list)
+    """Sentences about the parts of the file that probably do not do what their author wanted."""
+    withheld_keys: list[str] = field(default_factory=list)
+    """The declared access keys that stay revoked."""
+    kept_safeguards: list[str] = field(default_factory=list)
+    """The places of the safeguards that have left the file, and that stay in the store."""
     stored_keys: dict[KeyPair, bool] = field(default_factory=dict)
-    """The present keys of the declared and removed identities, and whether each is active."""
+    """The key pairs that the declared and the removed identities have before the run, and whether each is active."""
 
     def __post_init__(self) -> None:
-        self.owned = {place: set(names) for place, names in self.previous.items()}
+        self.owned = {place: set(names) for place, names in self.previously_owned.items()}
 
     def messages(self) -> list[str]:
-        return [*self.notes, *(f"Warning: {text}" for text in self.warnings)]
+        """Return the notes and then the warnings, as the operator sees them."""
+        warnings = [f"Warning: {text}" for text in self.warnings]
+        return self.notes + warnings
 
-    def keep(self, place: str) -> None:
-        self.kept.append(place)
+    def report_kept_safeguard(self, place: str) -> None:
+        """Record that the safeguard at `place` stays although it has left the file, and add a warning about it."""
+        self.kept_safeguards.append(place)
         self.warnings.append(
             f"{place} has left the file. It stays, because the file may be truncated: `objstore-node apply FILE` removes it."
         )
 
+    def withhold_key(self, access_key: str) -> None:
+        """Record that a declared access key stays revoked, and add a warning about it."""
+        self.withheld_keys.append(access_key)
+        self.warnings.append(
+            f"The key {access_key} was removed, disabled or given another secret. A start does not restore it."
+        )
+
+    def owned_during_run(self) -> Owned:
+        """Return the union of the names that earlier files own and those that this file declares."""
+        union = dict(self.owned)
+        for place, names in self.declared.items():
+            union[place] = names | self.owned.get(place, set())
+        return union
+
     def no_longer_declared(self) -> list[str]:
-        """Return the places of all that has left the file: identities, buckets, settings and parts of their values."""
-        whole = [
-            f"{place}.{name}"
-            for place, names in self.previous.items()
-            for name in names - self.declared.get(place, set())
-        ]
-        parts = [
-            f"a part of {change.section}.{change.name}"
-            for change in self.changes
-            if any(_has_lost(one.old, one.new) for one in change.differences)
-        ]
-        return sorted(whole) + parts
+        """Return the places of all that has left the file: first identities, buckets and settings, then parts of their values."""
+        places = []
+        for place, names in self.previously_owned.items():
+            dropped_names = names - self.declared.get(place, set())
+            places += [f"{place}.{name}" for name in dropped_names]
+        places.sort()
+        for change in self.changes:
+            if any(_has_lost_part(value.old, value.new) for value in change.differences):
+                places.append(f"a part of {change.section}.{change.name}")
+        return places
 
     def is_unrelated(self) -> bool:
         """Return whether the file removes identities and shares no name with the previous one, as another team's file does."""
-        shares = any(names & self.declared.get(key, set()) for key, names in self.previous.items())
-        return not shares and any(change.action == "remove" for change in self.changes)
+        for place, names in self.previously_owned.items():
+            if names & self.declared.get(place, set()):
+                return False
+        return any(change.action == "remove" for change in self.changes)
 
     def ordered_steps(self) -> list[Step]:
-        is_atomic = sum(step.stage in (Stage.BUCKETS, Stage.GRANT) for step in self.steps) == 1
-        steps = [step for step in self.steps if not (is_atomic and step.stage is Stage.NARROW)]
+        """Return the steps to run, sorted by stage. Within a stage, they keep the order in which they were planned."""
+        steps = self.steps
+        granting_steps = [step for step in steps if step.stage in (Stage.BUCKETS, Stage.GRANT)]
+        if len(granting_steps) == 1:
+            # A single write is atomic. No mix of old and new permissions can arise, so nothing needs to be narrowed.
+            steps = [step for step in steps if step.stage is not Stage.NARROW]
         return sorted(steps, key=lambda step: step.stage)
 
 
-def _has_lost(old: Any, new: Any) -> bool:
+def _has_lost_part(old: Any, new: Any) -> bool:
+    """Return whether the JSON value `new` lacks something that `old` has, at any depth. A value that only changed is not lost."""
     if isinstance(old, dict) and isinstance(new, dict):
-        return any(_has_lost(value, new.get(name)) for name, value in old.items())
+        return any(_has_lost_part(value, new.get(name)) for name, value in old.items())
     if isinstance(old, list) and isinstance(new, list):
-        return len(new) < len(old) or (len(new) == len(old) and any(map(_has_lost, old, new)))
+        # Items can be compared by their position only if the length is the same.
+        if len(new) != len(old):
+            return len(new) < len(old)
+        pairs = zip(old, new, strict=True)
+        return any(_has_lost_part(old_item, new_item) for old_item, new_item in pairs)
     return old is not None and new is None
 
 
 def differences(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[SetupDifference]:
-    pairs = (SetupDifference(name, old.get(name), new.get(name)) for name in {**old, **new})
-    return [pair for pair in pairs if pair.old != pair.new]
+    """Return a difference for each name that has unequal values in the two tables. A missing value counts as None."""
+    all_names = {**old, **new}.keys()
+    changed_names = [name for name in all_names if old.get(name) != new.get(name)]
+    return [SetupDifference(name, old=old.get(name), new=new.get(name)) for name in changed_names]

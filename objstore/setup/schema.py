@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
-from typing import Annotated, Any, Final, Literal, TypeAlias
+from typing import Annotated, Any, Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import Meta, Struct, field
 
@@ -31,7 +31,7 @@ _Label: TypeAlias = Annotated[str, Meta(max_length=256)]
 
 
 class _Table(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    pass
+    pass  # The options that all tables of a file share.
 
 
 class SecretSource(_Table, frozen=True):
@@ -122,8 +122,13 @@ class User(_Table, frozen=True):
     enabled: bool = True
 
     def key_pairs(self, name: str) -> list[Key]:
-        first = Key(name if self.access_key is None else self.access_key, self.secret_key)
-        return [key for key in (first, self.second_key) if key and key != Key("")]
+        """Return the keys that are declared for the user with this name: none, one or two."""
+        access_key = name if self.access_key is None else self.access_key
+        keys = [Key(access_key, self.secret_key)]
+        if self.second_key is not None:
+            keys.append(self.second_key)
+        no_key = Key(access_key="")
+        return [key for key in keys if key != no_key]
 
 
 class ServiceAccount(_Table, frozen=True):
@@ -138,7 +143,17 @@ class ServiceAccount(_Table, frozen=True):
     enabled: bool = True
 
     def key_pairs(self, name: str) -> list[Key]:
+        """Return the only key of the service account with this name. The name is its access key."""
         return [Key(name, self.secret_key)]
+
+
+class DeclaredKey(NamedTuple):
+    """A key, and the user or service account that a file declares it for."""
+
+    section: str
+    """Either "users" or "service_accounts"."""
+    holder_name: str
+    key: Key
 
 
 class SetupFile(_Table, frozen=True):
@@ -152,8 +167,11 @@ class SetupFile(_Table, frozen=True):
     service_accounts: dict[str, ServiceAccount] = {}
     schema: str = field(default="", name="$schema")
 
-    def key_pairs(self) -> Iterator[tuple[str, str, Key]]:
-        """Yield each key, after the section and the name of its holder."""
-        for section in ("users", "service_accounts"):
-            for name, holder in getattr(self, section).items():
-                yield from ((section, name, key) for key in holder.key_pairs(name))
+    def key_pairs(self) -> Iterator[DeclaredKey]:
+        """Yield each key that the file declares: first those of users, then those of service accounts."""
+        for name, user in self.users.items():
+            for key in user.key_pairs(name):
+                yield DeclaredKey("users", name, key)
+        for name, account in self.service_accounts.items():
+            for key in account.key_pairs(name):
+                yield DeclaredKey("service_accounts", name, key)

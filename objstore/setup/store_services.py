@@ -1,4 +1,4 @@
-"""The parts of a node through which a setup file is applied, on root's behalf."""
+"""The services of a node through which a setup file reads and changes the store, on root's behalf."""
 
 from __future__ import annotations
 
@@ -22,18 +22,21 @@ from objstore.service.targets.registry import TargetRegistry
 
 @dataclass(frozen=True, kw_only=True)
 class StoreServices:
-    """The composition root fills it."""
+    """Everything that the setup package needs from a running node. `objstore.server.setup` assembles it."""
 
     root: Caller
-    call: Callable[[BucketRecord], Call]
-    """Returns the context of an S3 request by root."""
+    root_call: Callable[[BucketRecord], Call]
+    """Returns the context of an S3 request that root makes on a bucket."""
     handlers: Mapping[str, Handler]
+    """The handlers of S3 operations, by name."""
     control: ControlStore
     directory: Directory
+    """The IAM directory."""
     has_account: Callable[[str], bool]
-    """Takes an account ID of 12 digits."""
+    """Returns whether the store has the account with this ID of 12 digits."""
     registry: BucketRegistry
     keys: KeyService
+    """The master keys for server-side encryption."""
     buckets: BucketService
     configurations: ConfigurationService
     inventories: InventoryService

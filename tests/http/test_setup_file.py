@@ -16,7 +16,7 @@ import pytest
 from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.iam.state.records import account_id_of, account_named
 from objstore.model.errors import Unavailable
-from objstore.setup import ledger
+from objstore.setup import run_lock
 from objstore.setup.export import toml_lines
 from objstore.setup.file import Setup, parse_setup
 from objstore.testing.raw_client import RawCall
@@ -382,7 +382,7 @@ def test_an_abandoned_lock_is_taken_over(run, monkeypatch):
         await web.node.control.put("setup/lock", b"another node")
         assert await apply(web, {"users": {"app": user()}}) == ["create app"]
 
-    monkeypatch.setattr(ledger, "ABANDONED_S", 0.2)
+    monkeypatch.setattr(run_lock, "ABANDONED_AFTER_S", 0.2)
     run(story)
 
 
