@@ -321,28 +321,35 @@ class SqlCatalog:
     async def garbage(
         self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = _START
     ) -> Sequence[tuple[PartitionId, Garbage]]:
+        def read(partition: PartitionId, position: int, count: int) -> list[Garbage]:
+            reader = self._stores.at(partition).reader
+            return reader.garbage(partition, Instant(before_ms), position, count)
+
         queues = [
             Queue(
                 partition,
-                partial(reader.garbage, partition, Instant(before_ms)),
+                partial(read, partition),
                 after.get(partition, -1),
                 attrgetter("sequence"),
             )
-            for reader, partition in self._stores.scans()
+            for _, partition in self._stores.scans()
         ]
         return oldest(queues, limit)
 
     async def repairs(
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = _START
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
+        def read(partition: PartitionId, position: RepairPosition, count: int) -> list[RepairItem]:
+            return self._stores.at(partition).reader.repairs(partition, position, count)
+
         queues = [
             Queue(
                 partition,
-                partial(reader.repairs, partition),
+                partial(read, partition),
                 after.get(partition, _FIRST_REPAIR),
                 attrgetter("position"),
             )
-            for reader, partition in self._stores.scans()
+            for _, partition in self._stores.scans()
         ]
         return oldest(queues, limit)
 

@@ -37,7 +37,11 @@ class Store(Protocol):
 
 
 class Stores(Protocol):
-    """Maps each partition to the catalog file that currently serves its reads and writes."""
+    """Maps each partition to the catalog file that currently serves its reads and writes.
+
+    If a read fails or hangs, the file that `at` or `scans` has returned last is blamed. So a lookup must not keep a reader while
+    it asks for another one. It must call `at` again when it returns to a file.
+    """
 
     def at(self, partition: PartitionId) -> Store:
         """Return the writer and reader of the catalog file that serves a partition. Raises `Unavailable` if no file does."""

@@ -95,25 +95,21 @@ class _TrackedStores:
     def __init__(self, replicas: Replicas, lane: ReadThread[Store]) -> None:
         self._replicas = replicas
         self._lane = lane
-        self.scanned: tuple[PartitionId, ...] = ()
-        """The current partition of a scan over all partitions, as a 1-tuple. If the scan fails, this partition is blamed."""
 
     def at(self, partition: PartitionId) -> Store:
         store = self._replicas.at(partition)
-        self._lane.record_file(store)
+        self._lane.record_file(store, partition)
         return store
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
         for _, partition in list(self._replicas.scans()):
             with suppress(DriveUnavailable):
-                self.scanned = (partition,)
                 yield self.at(partition).reader, partition
 
     def files(self) -> Iterable[CatalogReader]:
         """Yield a reader for each catalog file that holds the serving leader of at least one partition."""
         for partition in dict(self._replicas.scans()).values():
             with suppress(DriveUnavailable):
-                self.scanned = (partition,)
                 yield self.at(partition).reader
 
 
@@ -263,7 +259,9 @@ class ReplicatedCatalog(RoutedCatalog):
         If a retry may succeed, for example on another replica, return the read's error so that the caller retries. Otherwise
         raise `Corrupt`.
         """
-        suspects = partitions or self._tracked.scanned
+        suspects = partitions
+        if not partitions and fault.partition is not None:  # A scan over all partitions has failed.
+            suspects = (fault.partition,)
         if not await self._replicas.suspect(fault.file, suspects, fault.cause):
             raise _damage(fault.cause) from fault.cause
         return fault.cause

@@ -22,7 +22,7 @@ from contextlib import suppress
 from functools import partial
 from queue import Empty, SimpleQueue
 from time import monotonic
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar
 
 import apsw
 
@@ -51,16 +51,18 @@ _FAULTS: Final = (Corrupt, apsw.Error)
 class FileFault(Exception):
     """A catalog lookup failed because the catalog file is damaged or its drive is faulty."""
 
-    def __init__(self, file: object, cause: Exception) -> None:
+    def __init__(self, file: object, cause: Exception, partition: PartitionId | None) -> None:
         super().__init__(str(cause))
         self.file = file
         self.cause = cause
+        self.partition = partition
+        """The partition that the lookup was reading, or None if it has not recorded one."""
 
 
 class _Lookup:
     """One lookup, from its request to its result."""
 
-    __slots__ = ("call", "file", "future", "kind", "on_disk", "steps")
+    __slots__ = ("call", "file", "future", "kind", "on_disk", "partition", "steps")
 
     def __init__(
         self,
@@ -75,11 +77,14 @@ class _Lookup:
         self.on_disk = on_disk
         self.file: Any = None
         """The catalog file that it has used last."""
+        self.partition: PartitionId | None = None
+        """The partition for which it has used that file, if it has recorded one."""
         self.steps: Generator[Any, None, Any] | None = None
 
     def blamed(self, error: BaseException) -> BaseException:
-        is_fault = isinstance(error, _FAULTS) and self.file is not None
-        return FileFault(self.file, cast("Exception", error)) if is_fault else error
+        if isinstance(error, _FAULTS) and self.file is not None:
+            return FileFault(self.file, error, self.partition)
+        return error
 
     async def repeat(self) -> Any:
         return await self
@@ -159,11 +164,12 @@ class ReadThread(Generic[S]):
         self._collected.append(_Lookup(future, call, kind, on_disk))
         return future
 
-    def record_file(self, file: S) -> None:
+    def record_file(self, file: S, partition: PartitionId | None = None) -> None:
         """Record which catalog file the running lookup reads next, so that a hang or an error is attributed to that file."""
         lookup = getattr(_thread_local, "lookup", None)
         if lookup is not None:
             lookup.file = file
+            lookup.partition = partition
 
     def close(self) -> None:
         """Stop the read thread after it has finished the queued lookups."""
