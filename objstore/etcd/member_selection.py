@@ -61,7 +61,7 @@ class EtcdMembersJob(Job):
         should_any_join = any(plan.target_size(node, members, nodes) > 0 for node in non_members)
         if not should_any_join and plan.surplus(members, nodes) is None:
             return None
-        # This raises the feature level if it can. The nodes that should join wait for that too.
+        # In a new cluster, this call also raises the feature level, for which the nodes that should join wait.
         is_spread = len(set(plan.zones.values())) >= ZONES_MIN
         if is_spread and not await FeatureGate(self._control).is_available(ETCD_ZONES):
             return None

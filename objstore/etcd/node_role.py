@@ -51,7 +51,8 @@ from objstore.etcd.initial_members import (
     missing_members,
 )
 from objstore.etcd.member.files import MemberFiles
-from objstore.etcd.member.local_member import LocalMember, Reports
+from objstore.etcd.member.known_cluster import Reports
+from objstore.etcd.member.local_member import LocalMember
 from objstore.etcd.member.plan import MemberPlan
 from objstore.etcd.member.ports import MemberPorts
 from objstore.etcd.member.process import MemberCredentials

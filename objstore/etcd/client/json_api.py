@@ -114,13 +114,15 @@ class EtcdClient:
         """Open a watch and wait for the server to confirm it. Raises `Unavailable` or `HistoryForgotten`."""
         try:
             async with asyncio.timeout(self._settings.call_s):
-                return await self._start_watch(await self._failover(self._servers.connect), create)
+                connection = await self._failover(self._servers.connect)
+                return await self._start_watch(connection, create)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time") from error
 
     async def _send_once(
         self, connection: HttpConnection, path: str, body: bytes, kind: type[T]
     ) -> T:
+        """Send a write on one connection. If no response arrives, the next call prefers another server."""
         endpoint = connection.endpoint
         try:
             async with self._servers.using(connection):
@@ -171,13 +173,17 @@ class EtcdClient:
             failures.append(result)
             self._servers.demote(endpoint)
         # An unfit server matters more to the operator than an offline one.
-        raise next((each for each in failures if isinstance(each, ControlStoreUnfit)), failures[-1])
+        for failure in failures:
+            if isinstance(failure, ControlStoreUnfit):
+                raise failure
+        raise failures[-1]
 
     async def _request(self, endpoint: Endpoint, path: str, body: bytes) -> HttpAnswer:
         async with self._servers.using(await self._servers.connect(endpoint)) as connection:
             return await self._exchange(connection, path, body)
 
     async def _exchange(self, connection: HttpConnection, path: str, body: bytes) -> HttpAnswer:
+        """Send an authenticated request. If the token is outdated, log in again and repeat the request once."""
         response = await connection.exchange(path, body, await self._auth_headers(connection))
         if self._settings.user and _mentions(response, _STALE_TOKEN):
             self._token = ""
@@ -197,10 +203,12 @@ class EtcdClient:
         return {"Authorization": self._token}
 
     def _unreachable(self, endpoint: Endpoint, error: OSError) -> Unavailable:
+        """Drop a server that does not respond, and return the error to raise for it."""
         self._drop(endpoint)
         return Unavailable("etcd does not respond", endpoint=endpoint.url, reason=_reason(error))
 
     def _drop(self, endpoint: Endpoint) -> None:
+        """Close a server's idle connections, and prefer the other servers."""
         self._servers.forget(endpoint)
         self._servers.demote(endpoint)
 
@@ -211,7 +219,7 @@ class WatchStream:
     def __init__(self, connection: HttpConnection) -> None:
         self.endpoint = connection.endpoint
         self._connection = connection
-        self._rest = b""
+        self._unfinished_line = b""
         self._early: list[WatchReply] = []
         self._failure: Unavailable | None = None
 
@@ -228,22 +236,26 @@ class WatchStream:
         Raises `HistoryForgotten` if the start revision was compacted, and `Unavailable` if the watch ended for another reason.
         """
         if self._early:
-            early, self._early = self._early, []
+            early = self._early
+            self._early = []
             return early
         if self._failure is not None:
             raise self._failure
         return self._replies(await self._lines())
 
     async def _lines(self) -> list[bytes]:
+        """Wait for at least one complete line of the stream, and return those that are not empty."""
         lines: list[bytes] = []
         while not lines:
             try:
                 data = await self._connection.receive()
             except OSError as error:
                 raise self._ended(_reason(error)) from error
-            if not data or len(self._rest) > WATCH_LINE_BYTES_MAX:
-                raise self._ended("the stream ended" if not data else "a message is too large")
-            *lines, self._rest = (self._rest + data).split(b"\n")
+            if not data:
+                raise self._ended("the stream ended")
+            if len(self._unfinished_line) > WATCH_LINE_BYTES_MAX:
+                raise self._ended("a message is too large")
+            *lines, self._unfinished_line = (self._unfinished_line + data).split(b"\n")
         return [line for line in lines if line]
 
     def _replies(self, lines: list[bytes]) -> list[WatchReply]:
@@ -260,6 +272,7 @@ class WatchStream:
         return replies
 
     def _reply(self, line: bytes) -> WatchReply:
+        """Decode one line. Raises `HistoryForgotten` or `Unavailable` if it says that the watch has ended."""
         try:
             frame = decode_reply(line, WatchFrame)
         except CorruptRecord as error:
@@ -279,6 +292,7 @@ class WatchStream:
 
 
 def _result(response: HttpAnswer, kind: type[T], endpoint: Endpoint) -> T:
+    """Decode a successful response. Raises `Unavailable` for any other."""
     if response.status != _HTTP_OK:
         raise _error_from(response, endpoint)
     try:
@@ -288,6 +302,7 @@ def _result(response: HttpAnswer, kind: type[T], endpoint: Endpoint) -> T:
 
 
 def _error_from(response: HttpAnswer, endpoint: Endpoint) -> Unavailable:
+    """Return the error that describes a rejected request."""
     reason = _failure(response).text or f"status {response.status}"
     if any(texts in reason for texts in _COMPACTED):
         return HistoryForgotten(reason=reason)
@@ -312,6 +327,7 @@ def _is_unavailable(response: HttpAnswer) -> bool:
 
 
 def _mentions(response: HttpAnswer, texts: tuple[str, ...]) -> bool:
+    """Return whether a response is an error whose message contains one of the `texts`."""
     return response.status != _HTTP_OK and any(each in _failure(response).text for each in texts)
 
 

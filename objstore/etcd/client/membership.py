@@ -64,7 +64,8 @@ async def quorum_read(client: EtcdClient) -> None:
 
 
 def entry_of(members: Sequence[MemberInfo], node: NodeAddress) -> MemberInfo | None:
-    return next((each for each in members if node.member_url in each.urls), None)
+    """Return a node's entry in etcd's member list, or None if it has none."""
+    return next((member for member in members if node.member_url in member.urls), None)
 
 
 async def list_members(client: EtcdClient) -> list[MemberInfo]:
@@ -78,6 +79,7 @@ async def member_nodes(client: EtcdClient) -> list[NodeAddress]:
 
 
 def _node_of(member: MemberInfo) -> NodeAddress:
+    """Return the address of a member's node, which follows from the member's peer URL."""
     url = urlsplit(member.urls[0])
     return NodeAddress(url.hostname or "", (url.port or 0) - MEMBER_OFFSET)
 
@@ -85,7 +87,7 @@ def _node_of(member: MemberInfo) -> NodeAddress:
 async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
     """Correct a node's outdated URL in etcd's member list. `client` must connect only to that node. Raises `Unavailable`."""
     found = await client.read(_LIST, {}, MembersReply)
-    own = next((each for each in found.members if each.id == found.header.member_id), None)
+    own = next((member for member in found.members if member.id == found.header.member_id), None)
     if own is None or node.member_url in own.urls:
         return
     # Step down first, because members that know only the old address would ignore this member as their leader.
@@ -116,8 +118,11 @@ async def _transfer_leadership(
 ) -> None:
     """If the member `own` is the etcd leader, transfer leadership to another member."""
     for other in members:
+        if other is own:
+            continue
         with suppress(Unavailable, TimeoutError):  # The other member may be unreachable.
-            if other is not own and (await client.read(_STATUS, {}, StatusReply)).leader == own.id:
+            status = await client.read(_STATUS, {}, StatusReply)
+            if status.leader == own.id:
                 async with asyncio.timeout(_TRANSFER_S):
                     await client.write(_TRANSFER, {"targetID": str(other.id)}, DeleteReply)
 
@@ -147,18 +152,20 @@ async def add_learner(client: EtcdClient, node: NodeAddress) -> str:
     members = await list_members(client)
     own = entry_of(members, node)
     if own is None or own.client_urls or own.is_learner:
-        if any(each.is_learner and each is not own for each in members):
+        if any(member.is_learner and member is not own for member in members):
             raise Unavailable(_BUSY)
         if own is not None:
             await remove_member(client, own)
         request = {"peerURLs": [node.member_url], "isLearner": True}
         members = (await client.write(_ADD, request, MembersReply)).members
         # Learners are promoted one by one, so that together they never exceed the target size.
-        if sum(each.is_learner for each in members) > 1 and (own := entry_of(members, node)):
+        learners = [member for member in members if member.is_learner]
+        own = entry_of(members, node)
+        if len(learners) > 1 and own is not None:
             await remove_member(client, own)
             raise Unavailable(_BUSY)
     # A member that was added but has not started has no name yet, so use its URL.
-    names = {url: each.name or url for each in members for url in each.urls}
+    names = {url: member.name or url for member in members for url in member.urls}
     names[node.member_url] = str(node)
     return ",".join(f"{name}={url}" for url, name in names.items())
 
@@ -171,13 +178,16 @@ async def promote(client: EtcdClient, learner: MemberInfo) -> None:
 async def remove_abandoned_learners(client: EtcdClient, reports_of: ReportsOf) -> None:
     """Remove each learner whose node has stopped joining: it blocks other joins and upgrades. Raises `Unavailable`."""
     for member in await list_members(client):
-        if member.is_learner and not any(
-            part.is_joining for part in (await reports_of([_node_of(member)])).values()
-        ):
-            # Its node may have promoted it in the meantime.
-            await quorum_read(client)
-            if any(m.id == member.id and m.is_learner for m in await list_members(client)):
-                await remove_member(client, member)
+        if not member.is_learner:
+            continue
+        reports = await reports_of([_node_of(member)])
+        if any(report.is_joining for report in reports.values()):
+            continue
+        # Its node may have promoted it in the meantime.
+        await quorum_read(client)
+        learner_ids = [entry.id for entry in await list_members(client) if entry.is_learner]
+        if member.id in learner_ids:
+            await remove_member(client, member)
 
 
 def is_postponed(error: Exception) -> bool:

@@ -128,6 +128,7 @@ class ServerPool:
                 connection.close()
 
     async def _check(self, connection: HttpConnection) -> None:
+        """Raise `ControlStoreUnfit` unless a server has a supported version and the same cluster ID as the first one seen."""
         url = connection.endpoint.url
         try:
             response = await connection.exchange(_VERSION_PATH, b"", {}, "GET")
@@ -146,7 +147,8 @@ class ServerPool:
                 "this server belongs to a different etcd cluster than the one in use", endpoint=url
             )
         self._checked.add(url)
-        if (fault := known_fault(version)) and version not in _reported_versions:
+        fault = known_fault(version)
+        if fault and version not in _reported_versions:
             _reported_versions.add(version)
             _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
 

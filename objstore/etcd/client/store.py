@@ -41,6 +41,7 @@ PAGE_ITEMS: Final = 500
 LIST_ATTEMPTS: Final = 3
 """The maximum number of attempts to list keys. A listing restarts if etcd compacts the revision being read between two pages."""
 SLOW_WRITE_S: Final = 0.25
+"""A write that takes longer than this is checked for a leader election, and again after each such time."""
 BACK_OFF_MIN_S: Final = 0.1
 BACK_OFF_MAX_S: Final = 3.0
 
@@ -68,7 +69,7 @@ class EtcdControlStore:
 
     async def voters(self) -> tuple[str, ...]:
         """Return the nodes whose managed members vote. The list is current if it follows a read."""
-        return tuple(map(str, await member_nodes(self._client)))
+        return tuple(str(node) for node in await member_nodes(self._client))
 
     # --- ControlStore
 
@@ -141,6 +142,7 @@ class EtcdControlStore:
         await self._transact([self._compare("", "LESS", 0)], self._operation("", b""), None)
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
+        """Yield the changes under `prefix` after a revision, and reconnect whenever the connection is lost."""
         revision = after_revision
         back_off = _BackOff(self._settings.watch_retry_s, self._jitter)
         while True:
@@ -169,7 +171,8 @@ class EtcdControlStore:
         revision = after_revision
         with closing(await self._open_watch(prefix, revision)) as stream:
             while (changes := await self._next_changes(stream)) is not None:
-                if later := _later_than(revision, changes):
+                later = _later_than(revision, changes)
+                if later:
                     revision = later[-1].revision
                     yield later
 
@@ -185,11 +188,16 @@ class EtcdControlStore:
     def _conditions(
         self, key: str, revision: int | None, held: Precondition | None
     ) -> MutableSequence[dict[str, Any]]:
-        expected = {} if held is None else {held.key: held.revision}
-        expected |= {} if revision is None else {key: revision}
+        """Return the etcd conditions that `key` has `revision` and that `held` is unchanged. Either may be None."""
+        expected = {}
+        if held is not None:
+            expected[held.key] = held.revision
+        if revision is not None:
+            expected[key] = revision
         return [self._compare(name, "EQUAL", value) for name, value in expected.items()]
 
     def _operation(self, key: str, value: bytes | None) -> dict[str, Any]:
+        """Return the etcd operation that writes `value`, or that deletes the key if `value` is None."""
         if value is None:
             return {"request_delete_range": {"key": self._key(key)}}
         return {"request_put": {"key": self._key(key), "value": value}}
@@ -201,7 +209,8 @@ class EtcdControlStore:
 
         `change` precedes the extra writes, because older objstore releases read only the first watch event of each revision.
         """
-        after, writes = (None, {}) if stamp is None else (stamp.after, stamp.writes)
+        after = None if stamp is None else stamp.after
+        writes = {} if stamp is None else stamp.writes
         operations = [change, *(self._operation(key, value) for key, value in writes.items())]
         request = {"compare": [*conditions], "success": operations}
         if after is not None:
@@ -237,6 +246,7 @@ class EtcdControlStore:
             raise Unavailable("etcd has elected another leader: the outcome is unknown") from error
 
     async def _term(self) -> int:
+        """Return etcd's Raft term. The read waits for an election in progress."""
         reply = await self._client.read(_RANGE, {"key": self._prefix}, RangeReply)
         return reply.header.raft_term
 
@@ -250,6 +260,7 @@ class EtcdControlStore:
         return await self._list_once(prefix, after, limit)
 
     async def _list_once(self, prefix: str, after: str, limit: int) -> tuple[int, Sequence[Item]]:
+        """Read a listing page by page, all at the revision of the first page. Raises `HistoryForgotten` after a compaction."""
         start, end = self._key(prefix), range_end(self._key(prefix))
         if after:
             start = max(start, self._key(after) + b"\x00")
@@ -267,6 +278,7 @@ class EtcdControlStore:
         return revision, items
 
     async def _open_watch(self, prefix: str, after_revision: int) -> WatchStream:
+        """Open a watch of the changes after a revision. Raises `HistoryForgotten` if that revision was compacted."""
         start = self._key(prefix)
         create = {
             "key": start, "range_end": range_end(start), "start_revision": after_revision + 1,
@@ -282,6 +294,7 @@ class EtcdControlStore:
 
     async def _next_changes(self, stream: WatchStream) -> Sequence[Change] | None:
         """Return the next changes, or None when the watch must be opened again."""
+        # The wait ends on a tick that other loops share, in the last quarter of `watch_probe_s`.
         quarter_s = self._settings.watch_probe_s / 4
         try:
             async with asyncio.timeout(3 * quarter_s + until_tick(quarter_s)):
@@ -306,6 +319,7 @@ class EtcdControlStore:
         return []
 
     async def _read_at(self, stream: WatchStream, revision: int) -> None:
+        """Read from the watch's server at a revision, or at the current one for 0. It only tests that this is possible."""
         request = {"key": self._prefix, "limit": 1, "revision": revision}
         await self._client.read_at(stream.endpoint, _RANGE, request, RangeReply)
 

@@ -33,13 +33,16 @@ def hold_ballast(directory: Path) -> None:
 
 
 def release_ballast_if_full(directory: Path) -> None:
+    """Delete the ballast files if etcd could not start on the drive otherwise."""
     with suppress(OSError):
-        if (paths := [*directory.glob(f"*{SUFFIX}")]) and not _has_room(directory):
+        paths = list(directory.glob(f"*{SUFFIX}"))
+        if paths and not _has_room(directory):
             for path in paths:
                 path.unlink()
 
 
 def _has_room(directory: Path) -> bool:
+    """Return whether the drive has the space and the inodes that etcd needs to start."""
     space = space_of(directory)
     if space.free_bytes < FREE_BYTES_MIN or not space.has_inodes(FILES_COUNT):
         return False

@@ -22,6 +22,7 @@ from objstore.operating_system.free_space import space_of
 __all__ = ["ExitDiagnosis", "FailedStarts", "host_problem"]
 
 FAILURES_MAX: Final = 3
+"""After this many unexplained exits in a row, the member's data is suspected."""
 STEADY_S: Final = 60.0
 """The uptime after which an etcd process counts as healthy, so that a later exit is not blamed on damaged data."""
 FREE_BYTES_MIN: Final = 160 * MIB
@@ -61,9 +62,11 @@ class ExitDiagnosis:
         """Whether the other members have rejected this one, because its ID was removed from their list."""
 
     def feed(self, line: bytes) -> None:
+        """Read one line of the log. etcd writes JSON, but the Go runtime reports a crash in plain text."""
         text = line.decode("utf-8", "replace")
         self._last.append(text)
-        self.is_removed |= "permanently removed" in text
+        if "permanently removed" in text:
+            self.is_removed = True
         try:
             entry = msgspec.json.decode(text, type=_Line)
         except msgspec.DecodeError:
@@ -71,7 +74,7 @@ class ExitDiagnosis:
                 self._fatal = text
             return
         if entry.level in {"fatal", "panic"}:
-            self._fatal = ": ".join(filter(None, (entry.msg, entry.error)))
+            self._fatal = ": ".join(part for part in (entry.msg, entry.error) if part)
 
     @property
     def cause(self) -> str:
@@ -102,12 +105,15 @@ class FailedStarts:
     def note_exit(self, *, ran_s: float, is_explained: bool) -> None:
         """Record that etcd exited after `ran_s` seconds. `is_explained` means that a cause other than its data is known."""
         if ran_s >= STEADY_S:
-            self._count, self._was_rebuilt = 0, False
+            self._count = 0
+            self._was_rebuilt = False
         else:
             self._count = 0 if is_explained else self._count + 1
 
     def note_rebuilt(self) -> None:
-        self._count, self._was_rebuilt = 0, True
+        """Record that the data was replaced, so that further exits are not blamed on it."""
+        self._count = 0
+        self._was_rebuilt = True
 
 
 def host_problem(directory: Path) -> str:

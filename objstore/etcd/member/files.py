@@ -33,9 +33,9 @@ def has_member_data(directory: Path) -> bool:
 
 
 def read_fence(directory: Path) -> int:
-    """Return the number in `recoveries`, or 0."""
+    """Return the fence in a member's directory: the number of the node's last rebuild of etcd, or 0."""
     with suppress(OSError):
-        return _number(directory / "recoveries") or 0
+        return _read_number(directory / "recoveries") or 0
     return 0
 
 
@@ -92,8 +92,9 @@ class MemberFiles:
         """Return the number of the recovery that created the data's etcd, or None if that is not recorded."""
         for marker in (self._bootstrap, self._joining):
             with suppress(FileNotFoundError, ValueError):
-                return int(marker.read_text(encoding="ascii").partition(_TOKEN)[2])
-        return 0 if self.is_bootstrapping else _number(self._generation)
+                _, _, number = marker.read_text(encoding="ascii").partition(_TOKEN)
+                return int(number)
+        return 0 if self.is_bootstrapping else _read_number(self._generation)
 
     def can_serve(self) -> bool:
         """Return whether the member has data and a vote, and still has the address under which the other members know it.
@@ -129,7 +130,7 @@ class MemberFiles:
     def record_served(self, generation: int = 0) -> None:
         """Record that the bootstrap or join has finished, and the peer URL that the other members now know."""
         with suppress(OSError):
-            if _number(self._generation) is None:
+            if _read_number(self._generation) is None:
                 _write(self._generation, str(generation))
         self._remove_markers()
         if not self._address.exists() or self.address() != self._own.member_url:
@@ -173,7 +174,8 @@ class MemberFiles:
         self._joining.unlink(missing_ok=True)
 
     def _vacate_lost(self) -> None:
-        earlier = _number(self.lost / self._generation.name) or 0
+        """Make room in `lost/`. Rename its data to `lost-N/` if that is the only data of another etcd, or else delete it."""
+        earlier = _read_number(self.lost / self._generation.name) or 0
         kept = self.directory / f"lost-{earlier}"
         with suppress(FileNotFoundError):
             if earlier == (self.generation() or 0) or kept.exists():
@@ -182,7 +184,8 @@ class MemberFiles:
                 self.lost.rename(kept)
 
 
-def _number(path: Path) -> int | None:
+def _read_number(path: Path) -> int | None:
+    """Return the number in a file, or None if the file is missing or holds none."""
     with suppress(FileNotFoundError, ValueError):
         return int(path.read_text(encoding="ascii"))
     return None

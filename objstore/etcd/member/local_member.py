@@ -21,13 +21,13 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, TypeVar
 
 import structlog
 
@@ -62,6 +62,7 @@ from objstore.etcd.member import maintenance
 from objstore.etcd.member.ballast import hold_ballast, release_ballast_if_full
 from objstore.etcd.member.exit_diagnosis import STEADY_S, ExitDiagnosis, FailedStarts, host_problem
 from objstore.etcd.member.files import MemberFiles, MemberSummary
+from objstore.etcd.member.known_cluster import KnownCluster, Reports
 from objstore.etcd.member.ports import MemberPorts
 from objstore.etcd.member.process import (
     MemberCredentials,
@@ -76,16 +77,20 @@ from objstore.model.errors import ControlStoreUnfit, ObjstoreError, Unavailable
 from objstore.runtime import timeouts
 from objstore.runtime.tasks import background, wait_for_event
 
-__all__ = ["KnownCluster", "LocalMember", "Reports"]
+__all__ = ["LocalMember"]
 
 T = TypeVar("T")
 
 _CHECK_S: Final = 5.0
+"""How often a running member's database, address and fence are checked."""
 _CHECKS_PER_BALLAST: Final = 6
 _JOIN_TIMEOUT_MAX_S: Final = 320.0
+"""A learner's time to catch up doubles after each failure, up to this limit."""
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
+"""The bounds of the backoff between attempts to start the member."""
 _POSTPONED_S: Final = 1.0
+"""The pause after etcd has only postponed a join, which needs no backoff."""
 
 _log = structlog.get_logger("objstore.etcd")
 
@@ -97,52 +102,6 @@ _VOTER_OFFLINE: Final = (
     "etcd before 3.5.30 adds no member while another is offline: start or remove the offline nodes"
 )
 _FIREWALL_THERE: Final = "this node cannot connect to etcd on the other nodes: open the two TCP ports above their peer ports"
-
-Reports = Mapping[NodeAddress, MemberReport]
-
-
-class KnownCluster(Protocol):
-    """What a member needs from its node."""
-
-    async def member_reports(self, nodes: Sequence[NodeAddress]) -> Reports:
-        """Return the reports of the nodes that respond."""
-        ...
-
-    async def target_size(self) -> int:
-        """Return how many members etcd should have, or 0 if this node should not run one. Raises `Unavailable`."""
-        ...
-
-    async def is_eligible(self) -> bool:
-        """Return whether this node stores data, or will once it is admitted."""
-        ...
-
-    async def awaits_admission(self) -> bool:
-        """Return whether this node is new, and receives data when its learner has caught up."""
-        ...
-
-    async def admit(self) -> None:
-        """Let this node receive data, if it waits for that. Raises `Unavailable`."""
-        ...
-
-    async def is_reachable(self, sources: Sequence[NodeAddress]) -> bool:
-        """Return False if one of these nodes cannot connect to the peer port of this node's etcd."""
-        ...
-
-    def foreign_nodes(self) -> Sequence[NodeAddress]:
-        """Return the addresses of this cluster at which a node of another cluster responds."""
-        ...
-
-    def has_cluster(self) -> bool:
-        """Return whether the node belongs to a cluster. If so, it never bootstraps another one, even if etcd is lost."""
-        ...
-
-    async def recoveries(self) -> int:
-        """Return how many times `cluster recover` has replaced the cluster's etcd."""
-        ...
-
-    def fence(self) -> int:
-        """Return the number of the newest rebuild that has begun. No member of an earlier etcd may run."""
-        ...
 
 
 class LocalMember:
@@ -195,11 +154,11 @@ class LocalMember:
         if not self.serving.is_set():
             found = await self._on_drive(self._files.summary)
         is_known = found.has_data or self._cluster.has_cluster()
-        standing = MemberState.MEMBER if is_known else MemberState.BLANK
+        state = MemberState.MEMBER if is_known else MemberState.BLANK
         return MemberReport(
-            MemberState.FOUNDING if found.is_bootstrapping else standing,
-            initial_cluster_option(self._nodes),
-            found.generation or 0,
+            standing=MemberState.FOUNDING if found.is_bootstrapping else state,
+            founding=initial_cluster_option(self._nodes),
+            recoveries=found.generation or 0,
             is_serving=self.serving.is_set(),
             has_program=not self.problem,
             version=self._program.version,
@@ -224,11 +183,12 @@ class LocalMember:
         while True:
             self._woken.clear()
             try:
-                if (start := await self._start_options()) is not None:
-                    await self._run_once(start)
+                options = await self._start_options()
+                if options is not None:
+                    await self._run_once(options)
             except ObjstoreError as error:
                 with suppress(OSError):
-                    await self._explain(error)
+                    await self._log_failed_start(error)
             except OSError as error:
                 self._warn("etcd_has_no_drive", str(error))
             finally:
@@ -236,10 +196,11 @@ class LocalMember:
             await wait_for_event(self._woken, self._retry_s * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
-    async def _explain(self, error: ObjstoreError) -> None:
+    async def _log_failed_start(self, error: ObjstoreError) -> None:
+        """Log why the member could not start or join, with the remedy if one is known."""
         if is_postponed(error):
             self._retry_s = _POSTPONED_S
-            if "unhealthy" in str(error) and {*self._nodes} - {self._own, *await self._reports()}:
+            if "unhealthy" in str(error) and await self._is_any_node_offline():
                 self._warn("etcd_cannot_join", str(error), next_step=_VOTER_OFFLINE)
             else:
                 self._warn("etcd_join_postponed", str(error), is_routine=True)
@@ -248,7 +209,12 @@ class LocalMember:
         else:
             self._warn("etcd_cannot_join", str(error))
 
+    async def _is_any_node_offline(self) -> bool:
+        nodes = set(self._nodes)
+        return not nodes.issubset(await self._reports())
+
     async def _on_drive(self, work: Callable[..., T], *arguments: object) -> T:
+        """Run blocking work on the member's drive in a thread. Raises `OSError`, also if the drive hangs."""
         return await in_folder(self._files.directory, partial(work, *arguments))
 
     # --- before a start
@@ -261,35 +227,43 @@ class LocalMember:
         """
         files = self._files
         if await self._meets_other_cluster():
-            self._warn("etcd_waits_for_other_cluster", [*map(str, self._cluster.foreign_nodes())])
+            foreign = [str(node) for node in self._cluster.foreign_nodes()]
+            self._warn("etcd_waits_for_other_cluster", foreign)
             return None
         if self._failures.suspects_data:
             await self._give_up_data()
         found = await self._on_drive(files.summary)
         if not (found.has_data or found.is_bootstrapping):
             return await self._first_start()
-        known = found.generation
-        if known is None:
-            known = await self._cluster.recoveries()
-        self._generation, reports = known, await self._reports()
+        generation = found.generation
+        if generation is None:
+            generation = await self._cluster.recoveries()
+        reports = await self._reports()
+        self._generation = generation
         if await self._is_obsolete(found, reports):
             self._warn("etcd_was_removed", str(self._own))
             await self._on_drive(files.set_aside)
             return await self._first_start()
         read = partial(read_state, files.data)  # Reports need not wait for this long read.
         stored = await in_folder(files.data, read, limit_s=maintenance.CALL_S)
-        if not await self._fits(stored.members, reports, stored):
+        if not await self._does_version_fit(stored.members, reports, stored):
             return None
         self._is_joining = found.is_joining
         return [] if found.has_data else await self._on_drive(files.bootstrap_options)
 
     def _is_outnumbered(self) -> bool:
-        """A single foreign node stops nothing, because it waits in its start while no peer accepts it."""
+        """Return whether at least half of the nodes, and at least two, belong to another cluster.
+
+        A single foreign node stops nothing, because it waits in its start while no peer accepts it.
+        """
         count = len(self._cluster.foreign_nodes())
         return count > 1 and 2 * count >= len(self._nodes)
 
     async def _meets_other_cluster(self) -> bool:
-        """A foreign member is harmless if this cluster's etcd already serves beside it."""
+        """Return whether the member must wait because it could meet the members of another cluster.
+
+        A foreign member is harmless if this cluster's etcd already serves beside it.
+        """
         urls = [node.member_url for node in self._cluster.foreign_nodes()]
         if not urls or self._is_outnumbered():
             return bool(urls)
@@ -298,8 +272,10 @@ class LocalMember:
         return bool(await running_versions(urls, self._credentials.client_context))
 
     async def _first_start(self) -> list[str] | None:
-        is_trial = await self._cluster.awaits_admission() or bool(self.problem)
-        is_trial = is_trial and await self._cluster.is_eligible()
+        """Return the options with which a member without data bootstraps or joins etcd, or None if it must wait."""
+        # A new node, or one whose last join failed, joins even if no member is needed, to show that its etcd works.
+        is_unproven = await self._cluster.awaits_admission() or bool(self.problem)
+        is_trial = is_unproven and await self._cluster.is_eligible()
         if not (await self._cluster.target_size() or is_trial):
             self.problem = ""
             return None
@@ -324,12 +300,13 @@ class LocalMember:
         return None
 
     async def _reports(self) -> Reports:
+        """Return the member reports of this node and of the other nodes that respond."""
         others = [node for node in self._nodes if node != self._own]
         own = replace(await self.report(), recoveries=await self._cluster.recoveries())
         return {self._own: own, **await self._cluster.member_reports(others)}
 
     async def _has_program(self) -> bool:
-        """Read the version again, because a package upgrade replaces the executable while the node runs."""
+        """Return whether a usable etcd is installed. Its version is read again, because an upgrade may have replaced it."""
         try:
             self._program = await self._program.reread()
         except ControlStoreUnfit as error:
@@ -337,28 +314,29 @@ class LocalMember:
             return self._accept_version(error.message)
         return True
 
-    async def _fits(
+    async def _does_version_fit(
         self, members: Sequence[MemberInfo | StoredMember], reports: Reports, stored: StoredState
     ) -> bool:
         """Return whether the installed etcd may start beside these members."""
         if not await self._has_program():
             return False
-        known = {self._own.member_url, await self._on_drive(self._files.address)}
-        listed = {url for each in members for url in each.urls} - known
+        own_urls = {self._own.member_url, await self._on_drive(self._files.address)}
+        listed = {url for member in members for url in member.urls} - own_urls
         installed = {node.member_url: report.version for node, report in reports.items()}
-        asked = (listed | installed.keys()) - known
+        asked = (listed | installed.keys()) - own_urls
         running = await running_versions(asked, self._credentials.client_context)
         return self._accept_version(
             version_problem(
                 self._program.version,
                 stored.cluster_version,
-                running.values(),
-                [installed.get(url, "") for url in listed - running.keys()],
+                running=running.values(),
+                stopped=[installed.get(url, "") for url in listed - running.keys()],
                 has_learners=any(each.is_learner for each in stored.members),
             )
         )
 
     def _accept_version(self, problem: str) -> bool:
+        """Record the problem of the installed version, or clear an earlier one. Return True if `problem` is empty."""
         if problem:
             self._fail("etcd_version_refused", problem)
         elif self.has_wrong_version:
@@ -370,9 +348,10 @@ class LocalMember:
         """Remove this node's damaged member, so that it joins as a new one. Without a quorum of the others, keep it."""
         if len(self._nodes) == 1:
             return
-        with suppress(Unavailable), self._others() as client:
+        with suppress(Unavailable), self._client_of_others() as client:
             await quorum_read(client)
-            if own := entry_of(await list_members(client), self._own):
+            own = entry_of(await list_members(client), self._own)
+            if own is not None:
                 await remove_member(client, own)
             await self._on_drive(self._files.set_aside)
             self._failures.note_rebuilt()
@@ -392,24 +371,27 @@ class LocalMember:
         if len(self._nodes) == 1:
             return True
         known = {self._own.member_url, await self._on_drive(self._files.address)}
-        with suppress(Unavailable), self._others() as client:
+        with suppress(Unavailable), self._client_of_others() as client:
             return any(known.intersection(each.urls) for each in await list_members(client))
         return True
 
-    def _others(self) -> closing[EtcdClient]:
+    def _client_of_others(self) -> closing[EtcdClient]:
         """Return an etcd client that connects to the members on the other nodes."""
         return self._client([node for node in self._nodes if node != self._own] or [self._own])
 
     def _client(self, nodes: Sequence[NodeAddress], call_s: float = 6.0) -> closing[EtcdClient]:
-        urls, tls = [node.client_url for node in nodes], self._credentials.client_context
+        urls = [node.client_url for node in nodes]
+        tls = self._credentials.client_context
         return closing(EtcdClient(EtcdSettings(urls, "objstore/", tls=tls, call_s=call_s)))
 
     async def _host_problem(self) -> str:
+        """Return why this machine cannot run etcd, such as a busy port or a full drive, or an empty string."""
         return self._ports.claim() or await self._on_drive(host_problem, self._files.directory)
 
     # --- joining
 
     async def _join(self, reports: Reports) -> list[str] | None:
+        """Add this node to etcd as a learner, and return its start options. Return None if it cannot join now."""
         if len(self._nodes) == 1:
             self._warn("etcd_is_lost", "this node ran the only etcd member", next_step=_LOST)
             return None
@@ -417,11 +399,12 @@ class LocalMember:
         if serving and not await running_versions(serving, self._credentials.client_context):
             self._fail("etcd_cannot_join", _FIREWALL_THERE)
             return None
-        with self._others() as client:
+        with self._client_of_others() as client:
             members = await list_members(client)
-            if not await self._fits(members, reports, StoredState()):
+            if not await self._does_version_fit(members, reports, StoredState()):
                 return None
-            if problem := await self._host_problem():
+            problem = await self._host_problem()
+            if problem:
                 self._fail("etcd_cannot_join", problem)
                 return None
             self._is_joining = True
@@ -432,11 +415,12 @@ class LocalMember:
     async def _finish_join(self) -> bool:
         """Wait until the learner has caught up, and promote it. Return False if it must be removed instead."""
         timeout_s = self._join_timeout_s * random.uniform(1.0, 1.5)  # noqa: S311 - jitter
-        with suppress(TimeoutError), self._others() as client:
+        with suppress(TimeoutError), self._client_of_others() as client:
             async with asyncio.timeout(timeout_s):
                 while True:
                     with suppress(ObjstoreError):
-                        if (is_voter := await self._try_promotion(client)) is not None:
+                        is_voter = await self._try_promotion(client)
+                        if is_voter is not None:
                             return is_voter
                     await asyncio.sleep(RETRY_MIN_S)
         self._join_timeout_s = min(2 * self._join_timeout_s, _JOIN_TIMEOUT_MAX_S)
@@ -447,7 +431,7 @@ class LocalMember:
         return False
 
     async def _try_promotion(self, client: EtcdClient) -> bool | None:
-        """Return whether the member has a vote, or None if it is too early to say."""
+        """Try to promote the learner. Return True if it has a vote, False if it must leave, and None if it is too early."""
         members = await list_members(client)
         own = entry_of(members, self._own)
         # A member publishes its client URL through the log, so it has reached the leader and runs.
@@ -473,7 +457,7 @@ class LocalMember:
 
     async def _withdraw(self) -> None:
         """Remove this node's learner after its process has ended. A promotion may have succeeded without a response."""
-        with self._others() as client:
+        with self._client_of_others() as client:
             await quorum_read(client)
             own = entry_of(await list_members(client), self._own)
             if own is not None and own.is_learner:
@@ -485,10 +469,13 @@ class LocalMember:
     # --- while etcd runs
 
     async def _run_once(self, start: list[str]) -> None:
+        """Run etcd with the options `start` until it exits. A learner is promoted meanwhile, or else removed afterwards."""
         release = partial(release_ballast_if_full, self._files.directory)
         await in_folder(self._files.data, release, limit_s=maintenance.CALL_S)
         clock = asyncio.get_running_loop().time
-        started_s, diagnosis, is_wanted = clock(), ExitDiagnosis(), True
+        started_s = clock()
+        diagnosis = ExitDiagnosis()
+        is_wanted = True  # False if the node itself ends a learner.
         options = await self._on_drive(member_options, self._own, self._files.data)
         options += [*start, *self._ports.options(self._program.version)]
 
@@ -500,7 +487,7 @@ class LocalMember:
             kill()
 
         async def watch_generation() -> None:
-            """The other nodes may have rebuilt etcd while this one was cut off, or returned with other volumes."""
+            """Kill etcd once the other nodes have rebuilt it, or most of them have returned with other volumes."""
             while self._cluster.fence() <= self._generation and not self._is_outnumbered():  # noqa: ASYNC110 - a cheap read
                 await asyncio.sleep(_CHECK_S)
             kill()
@@ -526,13 +513,15 @@ class LocalMember:
     async def _record_exit(
         self, diagnosis: ExitDiagnosis, code: int | None, *, ran_s: float
     ) -> None:
+        """Log why etcd has exited, and count the exit toward the suspicion that its data is damaged."""
         if ran_s >= STEADY_S:
             self._retry_s = RETRY_MIN_S
         self._has_exited = True
         problem = await self._host_problem()
         is_explained = bool(problem) or diagnosis.is_external(code)
         self._failures.note_exit(ran_s=ran_s, is_explained=is_explained)
-        self._warn("etcd_ended", "; ".join(filter(None, (problem, diagnosis.cause))), code=code)
+        causes = [cause for cause in (problem, diagnosis.cause) if cause]
+        self._warn("etcd_ended", "; ".join(causes), code=code)
         if diagnosis.is_removed:
             # The member list cannot show this if a member on other volumes has taken the same address.
             self._warn("etcd_was_removed", str(self._own))
@@ -546,11 +535,12 @@ class LocalMember:
         Then, until cancelled, periodically correct the member's URL in etcd's member list, maintain its database, and recreate
         the ballast files, which reserve disk space for etcd.
         """
-        self._is_joining, self.problem = False, ""
+        self._is_joining = False
+        self.problem = ""
         directory = self._files.directory
         with (
             self._client([self._own]) as client,
-            self._client([self._own], maintenance.CALL_S) as patient,
+            self._client([self._own], maintenance.CALL_S) as maintenance_client,
         ):
             while True:
                 with suppress(Unavailable, TimeoutError):
@@ -562,7 +552,7 @@ class LocalMember:
             self._last_warning = None
             self.serving.set()
             _log.info("etcd_serves", member=str(self._own))
-            upkeep = maintenance.Maintenance(patient, directory, random.Random())  # noqa: S311 - jitter
+            upkeep = maintenance.Maintenance(maintenance_client, directory, random.Random())  # noqa: S311 - jitter
             for checks in count(1):
                 with suppress(Unavailable, OSError):
                     await upkeep.check()
@@ -574,6 +564,7 @@ class LocalMember:
                     await correct_address(client, self._own)
 
     def _fail(self, event: str, problem: str) -> None:
+        """Log a problem, and show it in the status of the node."""
         self.problem = problem
         self._warn(event, problem)
 

@@ -55,7 +55,7 @@ class Maintenance:
         self._compacted_bytes = 0
 
     async def check(self) -> None:
-        """Do what is due. Raises `Unavailable`."""
+        """Compact the history and defragment the file if they have grown, and clear a space alarm. Raises `Unavailable`."""
         status = await self._client.read(_STATUS, {}, StatusReply)
         is_full = any(_FULL in error for error in status.errors)
         self._compacted_bytes = min(self._compacted_bytes, status.used_bytes)
@@ -88,8 +88,13 @@ class Maintenance:
 
     async def _disarm(self) -> None:
         """Clear the alarms of all members, because a dead one cannot. A member that is still full raises its alarm again."""
-        for each in (await self._client.read(_ALARM, {"action": "GET"}, AlarmsReply)).alarms:
-            if each.alarm == _FULL:
-                request = {"action": "DEACTIVATE", "memberID": str(each.member_id), "alarm": _FULL}
+        reply = await self._client.read(_ALARM, {"action": "GET"}, AlarmsReply)
+        for raised in reply.alarms:
+            if raised.alarm == _FULL:
+                request = {
+                    "action": "DEACTIVATE",
+                    "memberID": str(raised.member_id),
+                    "alarm": _FULL,
+                }
                 await self._client.write(_ALARM, request, DeleteReply)
                 _log.warning("etcd_alarm_cleared")

@@ -26,7 +26,10 @@ _PAIR: Final = 2
 
 
 class MemberPlan(NamedTuple):
-    """In the methods, `members` include offline ones, and `candidates` are the running data nodes that can run etcd."""
+    """The rules that choose etcd's members among the nodes in `zones`.
+
+    In the methods, `members` include offline ones, and `candidates` are the running data nodes that can run etcd.
+    """
 
     zones: Mapping[NodeAddress, str]
     tolerance: int = 1
@@ -52,10 +55,14 @@ class MemberPlan(NamedTuple):
             return 0
         if len(members) < size:
             return size
-        seats = self._count(members)
-        is_spread = len(self._count({*members, *candidates})) >= ZONES_MIN
-        evens_out = is_spread and seats[self._zone(node)] + 2 <= max(seats.values())
-        return size + 1 if evens_out or any(each in self.idle for each in members) else 0
+        # etcd has its size, so the node joins only to replace a member.
+        members_by_zone = self._count_by_zone(members)
+        is_spread = len(self._count_by_zone({*members, *candidates})) >= ZONES_MIN
+        evens_out = is_spread and members_by_zone[self._zone(node)] + 2 <= max(
+            members_by_zone.values()
+        )
+        has_idle_member = any(member in self.idle for member in members)
+        return size + 1 if evens_out or has_idle_member else 0
 
     def surplus(
         self,
@@ -65,23 +72,30 @@ class MemberPlan(NamedTuple):
         kept: NodeAddress | None = None,
     ) -> NodeAddress | None:
         """Return the member to remove if etcd has too many: an idle one, or one of the fullest zone, if possible not `kept`."""
-        is_pair = len(members) == _PAIR and not any(each in self.idle for each in members)
+        is_pair = len(members) == _PAIR and not any(member in self.idle for member in members)
         if is_pair or not 0 < self._size(members, candidates) < len(members):
             return None
-        seats = self._count(members)
-        return max(members, key=lambda m: (m in self.idle, seats[self._zone(m)], m != kept, m))
+        members_by_zone = self._count_by_zone(members)
+
+        def rank(member: NodeAddress) -> tuple[bool, int, bool, NodeAddress]:
+            return member in self.idle, members_by_zone[self._zone(member)], member != kept, member
+
+        return max(members, key=rank)
 
     def _size(self, members: Collection[NodeAddress], candidates: Collection[NodeAddress]) -> int:
+        """Return how many members etcd should have when no replacement is in progress."""
         nodes = {*members, *candidates}.difference(self.idle)
         has_tiebreaker = len(nodes) == _PAIR and any(member in self.drained for member in members)
         size = members_count(_PAIR + 1 if has_tiebreaker else len(nodes))
-        counts = self._count(nodes).values()
+        counts = self._count_by_zone(nodes).values()
+        # Can all members be placed if no zone gets more than a minority of them?
         avoids_majority = sum(min(count, size // 2) for count in counts) >= size
-        is_fine = len(counts) < ZONES_MIN or avoids_majority or self.tolerance > 1
-        return size if is_fine else ZONES_MIN
+        if len(counts) < ZONES_MIN or avoids_majority or self.tolerance > 1:
+            return size
+        return ZONES_MIN  # One member in each of three zones.
 
-    def _count(self, nodes: Iterable[NodeAddress]) -> Counter[str]:
-        return Counter(map(self._zone, nodes))
+    def _count_by_zone(self, nodes: Iterable[NodeAddress]) -> Counter[str]:
+        return Counter(self._zone(node) for node in nodes)
 
     def _zone(self, node: NodeAddress) -> str:
         """Return a node's zone. If it is unknown, for example after an address change, return the alphabetically first zone."""

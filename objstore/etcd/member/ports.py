@@ -18,6 +18,7 @@ from objstore.operating_system.child_processes import Child
 __all__ = ["MemberPorts", "port_problem"]
 
 _SHARES_PORTS: Final = 5
+"""The first minor version of etcd with `--socket-reuse-port`."""
 _HELD: Final = (
     "the previous etcd process cannot exit while its drive hangs, and holds the ports: "
     "reconnect or detach that drive, or reboot the machine"
@@ -25,7 +26,10 @@ _HELD: Final = (
 
 
 class MemberPorts:
-    """Outlives the member's moves between drives. Call `claim` and `options` only after all its processes were killed."""
+    """Hands the member's ports from one etcd process to the next, also when the member moves to another drive.
+
+    Call `claim` and `options` only after all its processes were killed.
+    """
 
     def __init__(self, own: NodeAddress) -> None:
         self._host = listen_host(own).strip("[]")
@@ -33,18 +37,21 @@ class MemberPorts:
         self._started: list[Child] = []
 
     def note_start(self, process: Child) -> None:
+        """Record a new etcd process, and forget those that have exited."""
         self._started = [*self._blocked(), process]
 
     def claim(self) -> str:
         """Prepare the ports for a new process. Return why it cannot have them, or an empty string."""
         blocked = self._blocked()
         for port in self._ports:
-            if problem := port_problem(self._host, port):
-                if not blocked:
-                    return problem
-                # The kernel renumbers the listeners when one closes, so the rule is reliable only for two.
-                if len(blocked) > 1 or not machine.prefer_second_listener(self._host, port):
-                    return _HELD
+            problem = port_problem(self._host, port)
+            if not problem:
+                continue
+            if not blocked:
+                return problem
+            # The kernel renumbers the listeners when one closes, so the rule is reliable only for two.
+            if len(blocked) > 1 or not machine.prefer_second_listener(self._host, port):
+                return _HELD
         return ""
 
     def options(self, version: str) -> list[str]:
@@ -53,10 +60,12 @@ class MemberPorts:
         return ["--socket-reuse-port"] if is_shared and not self.claim() else []
 
     def _blocked(self) -> list[Child]:
+        """Return the earlier etcd processes that have not exited, and so may still hold the ports."""
         return [process for process in self._started if process.returncode is None]
 
 
 def port_problem(host: str, port: int) -> str:
+    """Return why a port cannot be bound, or an empty string if it is free."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         socket.create_server((host, port), family=family).close()

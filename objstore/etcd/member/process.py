@@ -30,6 +30,8 @@ _ELECTION_MS: Final = 750
 
 Catalog partitions cannot fail over until etcd has a leader again.
 """
+_LOG_CHUNK_BYTES: Final = 65_536
+"""The log is read in pieces of this size. Of a longer line, only the end is kept."""
 STOP_TIMEOUT_S: Final = 5.0
 """How long etcd may take to exit after SIGTERM before it gets SIGKILL, which loses no data.
 
@@ -76,16 +78,17 @@ async def running_etcd(
 ) -> AsyncIterator[Child]:
     """Run etcd for the length of the block, which must call `read_log`."""
     with _in_memory(credentials.authority, credentials.chain) as descriptors, ExitStack() as stack:
-        trusted, proof = (f"/proc/self/fd/{number}" for number in descriptors)
+        authority_path, chain_path = (f"/proc/self/fd/{number}" for number in descriptors)
         tls = (
-            f"trusted-ca-file={trusted}",
-            f"cert-file={proof}",
-            f"key-file={proof}",
+            f"trusted-ca-file={authority_path}",
+            f"cert-file={chain_path}",
+            f"key-file={chain_path}",
             "client-cert-auth=true",
         )
-        secured = [f"--{prefix}{option}" for prefix in ("", "peer-") for option in tls]
+        client_tls = [f"--{option}" for option in tls]
+        peer_tls = [f"--peer-{option}" for option in tls]
         process = Child(
-            program.command([*options, *secured, *program.version_options]),
+            program.command([*options, *client_tls, *peer_tls, *program.version_options]),
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
             pass_fds=descriptors,
@@ -93,7 +96,8 @@ async def running_etcd(
             start_new_session=True,  # Ctrl-C must reach only the node, which stops etcd last
         )
         try:
-            stack.callback((await process.open_output()).close)
+            output = await process.open_output()
+            stack.callback(output.close)
             yield process
         finally:
             await _stop(process)
@@ -101,16 +105,19 @@ async def running_etcd(
 
 async def read_log(process: Child, diagnosis: ExitDiagnosis) -> None:
     """Pass each line of etcd's stderr to the exit diagnosis, and return when etcd has exited."""
-    rest = b""
-    while data := await process.output.read(65_536):
-        *lines, rest = (rest[-65_536:] + data).split(b"\n")
+    unfinished_line = b""
+    while data := await process.output.read(_LOG_CHUNK_BYTES):
+        *lines, unfinished_line = (unfinished_line[-_LOG_CHUNK_BYTES:] + data).split(b"\n")
         for line in lines:
             diagnosis.feed(line)
     await process.wait()
 
 
 async def _stop(process: Child) -> None:
-    """The wait is bounded, because not even SIGKILL ends a process while its drive hangs."""
+    """Terminate etcd, and kill it if it does not exit in time.
+
+    The second wait is bounded too, because not even SIGKILL ends a process while its drive hangs.
+    """
     for end in (process.terminate, process.abandon):
         with suppress(TimeoutError):
             end()

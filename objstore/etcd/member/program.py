@@ -112,6 +112,7 @@ async def find_program(
 
 
 async def _version_output(program: str) -> bytes:
+    """Run `program --version`, and return its output. Raises `OSError`, also after `VERSION_TIMEOUT_S`."""
     pipe = subprocess.PIPE
     process = Child(
         [program, "--version"], env=child_environment(os.environ), stdout=pipe, stderr=pipe

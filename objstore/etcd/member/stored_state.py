@@ -31,6 +31,24 @@ _MAGIC: Final = 0xED0CDAED
 _IS_BRANCH: Final = 1
 _ELEMENTS_MAX: Final = 4096
 _VALUE_BYTES_MAX: Final = 65_536
+"""The two limits are far above what the buckets that are read here hold. They end the walk of a damaged tree."""
+
+
+class _MetaPage(NamedTuple):
+    """The fields of `_META`."""
+
+    magic: int
+    page_bytes: int
+    root_page: int
+    transaction: int
+
+
+class _Entry(NamedTuple):
+    """A key of a tree, and the offsets of its value in the file."""
+
+    key: bytes
+    start: int
+    end: int
 
 
 class StoredMember(msgspec.Struct, frozen=True):
@@ -62,43 +80,57 @@ def read_state(data_directory: Path) -> StoredState:
 
 
 def decode_state(data: bytes | mmap.mmap) -> StoredState:
-    """Raises `ValueError` if the database is damaged."""
+    """Return the cluster version and the members in an etcd database. Raises `ValueError` if it is damaged."""
     try:
-        first = _META.unpack_from(data)
-        magic, page_bytes, root, _ = max(first, _META.unpack_from(data, first[1]), key=_age)
-        if magic != _MAGIC:
-            raise ValueError("not an etcd database")
-        buckets = {name: start for name, start, _ in _items(data, root * page_bytes, page_bytes)}
-
-        def values(bucket: bytes) -> dict[bytes, bytes]:
-            (page,) = _BUCKET.unpack_from(data, buckets[bucket])
-            offset = page * page_bytes or buckets[bucket] + _BUCKET.size
-            return {key: data[start:end] for key, start, end in _items(data, offset, page_bytes)}
-
-        members = (msgspec.json.decode(v, type=StoredMember) for v in values(b"members").values())
-        return StoredState(values(b"cluster")[b"clusterVersion"].decode("ascii"), tuple(members))
+        meta = _current_meta_page(data)
+        root = meta.root_page * meta.page_bytes
+        bucket_offsets = {entry.key: entry.start for entry in _entries(data, root, meta.page_bytes)}
+        member_items = _read_bucket(data, bucket_offsets[b"members"], meta.page_bytes)
+        cluster_items = _read_bucket(data, bucket_offsets[b"cluster"], meta.page_bytes)
+        cluster_version = cluster_items[b"clusterVersion"].decode("ascii")
+        members = [msgspec.json.decode(value, type=StoredMember) for value in member_items.values()]
+        return StoredState(cluster_version, tuple(members))
     except (struct_error, KeyError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
         raise ValueError("the etcd database is damaged") from error
 
 
-def _age(meta: tuple[int, ...]) -> tuple[bool, int]:
-    return meta[0] == _MAGIC, meta[-1]
+def _current_meta_page(data: bytes | mmap.mmap) -> _MetaPage:
+    """Return the valid meta page with the later transaction. Raises `ValueError` if neither of the two is valid."""
+    first = _MetaPage(*_META.unpack_from(data))
+    second = _MetaPage(*_META.unpack_from(data, first.page_bytes))
+    valid = [meta for meta in (first, second) if meta.magic == _MAGIC]
+    if not valid:
+        raise ValueError("not an etcd database")
+    return max(valid, key=lambda meta: meta.transaction)
 
 
-def _items(data: bytes | mmap.mmap, root: int, page_bytes: int) -> Iterator[tuple[bytes, int, int]]:
+def _read_bucket(data: bytes | mmap.mmap, offset: int, page_bytes: int) -> dict[bytes, bytes]:
+    """Return the keys and values of the bucket whose header is at `offset`."""
+    (root_page,) = _BUCKET.unpack_from(data, offset)
+    root = root_page * page_bytes
+    if root == 0:  # A small bucket has its only page right after its header.
+        root = offset + _BUCKET.size
+    return {entry.key: data[entry.start : entry.end] for entry in _entries(data, root, page_bytes)}
+
+
+def _entries(data: bytes | mmap.mmap, root: int, page_bytes: int) -> Iterator[_Entry]:
     """Yield each key of the tree at the offset `root`, with the start and end of its value."""
-    pages, elements = [root], 0
+    pages = [root]
+    elements = 0
     while pages:
         page = pages.pop()
         flags, count = _PAGE.unpack_from(data, page)
-        if (elements := elements + count) > _ELEMENTS_MAX:
+        elements += count
+        if elements > _ELEMENTS_MAX:
             raise ValueError("the etcd database has a cycle")
-        for offset in range(page + _PAGE.size, page + _PAGE.size + count * _LEAF.size, _LEAF.size):
+        for index in range(count):
+            offset = page + _PAGE.size + index * _LEAF.size  # Branch elements have the same size.
             if flags & _IS_BRANCH:
-                pages.append(_BRANCH.unpack_from(data, offset)[0] * page_bytes)
+                (child_page,) = _BRANCH.unpack_from(data, offset)
+                pages.append(child_page * page_bytes)
                 continue
             distance, key_bytes, value_bytes = _LEAF.unpack_from(data, offset)
             if key_bytes + value_bytes > _VALUE_BYTES_MAX:
                 raise ValueError("the etcd database has an oversized entry")
             start = offset + distance + key_bytes
-            yield data[offset + distance : start], start, start + value_bytes
+            yield _Entry(key=data[offset + distance : start], start=start, end=start + value_bytes)

@@ -47,24 +47,33 @@ def version_problem(
     `running` and `stopped` describe the other members. A stopped one has its installed version, which is empty if unknown.
     `cluster_version` and `has_learners` come from this member's data.
     """
-    cluster = max(map(minor_of, [cluster_version, *(each.etcdcluster for each in running)]))
-    servers = [minor_of(each.etcdserver) for each in running]
-    others = [*servers, *(max(minor_of(version), cluster) for version in stopped)]
-    limits = [minor + 1 for minor in others if minor]
-    if has_learners and cluster < _REPAIRS_LEARNERS:
-        limits.append(_REPAIRS_LEARNERS)
-    return _advice(own, max([cluster, *(minor - 1 for minor in servers)]), min(limits, default=0))
+    cluster_minors = [minor_of(reply.etcdcluster) for reply in running]
+    cluster_minor = max([minor_of(cluster_version), *cluster_minors])
+    running_minors = [minor_of(reply.etcdserver) for reply in running]
+    # A stopped member cannot return with a version below that of the cluster.
+    stopped_minors = [max(minor_of(version), cluster_minor) for version in stopped]
+
+    lower_limits = [cluster_minor] + [minor - 1 for minor in running_minors]
+    upper_limits = [minor + 1 for minor in running_minors + stopped_minors if minor != 0]
+    if has_learners and cluster_minor < _REPAIRS_LEARNERS:
+        upper_limits.append(_REPAIRS_LEARNERS)
+    return _advice(own, oldest=max(lower_limits), newest=min(upper_limits, default=0))
 
 
 def founding_problem(own: str, founders: Iterable[str]) -> str:
-    """Like `version_problem`, before a bootstrap. The majority decides, and `founders` are the versions of the others."""
-    minors = sorted(filter(None, map(minor_of, [own, *founders])))
+    """Return which version to install instead of `own` before a bootstrap, or an empty string if it may start.
+
+    `founders` are the versions of the other initial members. Two adjacent minor versions are allowed, and include the median.
+    """
+    all_minors = [minor_of(version) for version in [own, *founders]]
+    minors = sorted(minor for minor in all_minors if minor != 0)
     median = minors[(len(minors) - 1) // 2]
     oldest = median - 1 if median - 1 in minors else median
     return _advice(own, oldest, oldest + 1)
 
 
 def _advice(own: str, oldest: int, newest: int) -> str:
+    """Return what to install if `own` is outside the minor versions `oldest` to `newest`. A `newest` of 0 is no limit."""
     if minor_of(own) < oldest:
         return f"etcd {own} is older than the cluster's, and etcd cannot be downgraded: install etcd 3.{oldest}"
     if newest and minor_of(own) > newest:
@@ -86,5 +95,5 @@ async def running_versions(
         except (OSError, ValueError, CorruptRecord):
             return None
 
-    replies = zip(urls, await gather(map(ask, urls)), strict=True)
+    replies = zip(urls, await gather(ask(url) for url in urls), strict=True)
     return {url: reply for url, reply in replies if reply is not None}

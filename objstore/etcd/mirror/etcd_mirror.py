@@ -60,19 +60,24 @@ from objstore.model.errors import (
     StorageFull,
     Unavailable,
 )
+from objstore.runtime.hooks import unset_hook
 from objstore.runtime.tasks import Changes, wait_for_event
 
 __all__ = ["EtcdMirror", "Relay"]
 
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
+"""The bounds of the backoff between attempts to connect to etcd."""
 CONNECT_WAIT_S: Final = 6.0
+"""How long a call waits for an attempt to connect."""
 CATCH_UP_S: Final = 15.0
 """The maximum wait for an etcd write to reach the local mirror. It is long enough to switch away from a hung etcd server."""
 REBUILD_S: Final = 15.0
 """How long into an outage calls wait for the automatic rebuild of etcd."""
-
+_REPEAT_S: Final = 3 * RETRY_MIN_S
+"""The pause before such a call is repeated."""
 _CHANGING: Final = 0
+"""The cache generation while the mirror is being written. No cache uses it."""
 
 _log = structlog.get_logger("objstore.control")
 
@@ -90,13 +95,13 @@ class EtcdMirror:
         *,
         jitter: random.Random,
         on_fatal: Callable[[Exception], None],
-        is_rebuilt_if_lost: Callable[[], bool] = bool,
+        is_rebuilt_if_lost: Callable[[], bool] = lambda: False,
         confirm_write: Callable[[], Awaitable[None]] | None = None,
         changes: Changes | None = None,
     ) -> None:
         """Blocks. `is_rebuilt_if_lost` returns whether the nodes rebuild etcd by themselves if failed drives take its quorum.
 
-        A write that has reached the mirror succeeds when `confirm_write` returns.
+        If `confirm_write` is given, a write that has reached the mirror succeeds only when that returns.
         """
         self.is_rebuilt_if_lost: Final = is_rebuilt_if_lost
         self._confirm_write = confirm_write
@@ -121,9 +126,10 @@ class EtcdMirror:
         self._states = count(1)
         self._state = _CHANGING
         self._is_behind = False
-        self._publish: Callable[[int], None] = lambda _generation: None
+        self._publish: Callable[[int], None] | None = None
+        """See `publish_to`. None on a node without workers."""
         self.changes = changes or Changes()
-        """Notified when the mirror advances or stops following etcd. A node replaces it with that of its peers."""
+        """Notified when the mirror advances or stops following etcd."""
         self.loaded = asyncio.Event()
         """Set once the mirror has caught up for the first time since startup, from etcd or from a peer connected to etcd."""
         self.problem: Unavailable | None = None
@@ -131,8 +137,8 @@ class EtcdMirror:
         self.is_etcd_full = False
         self._failing_since_s = inf
         self._fence = 0
-        self.find_relay: Callable[[], Relay | None] = lambda: None
-        """A callback that finds a peer which can reach etcd. It returns a function that sends requests via that peer, or None."""
+        self.find_relay: Callable[[], Relay | None] = unset_hook("EtcdMirror.find_relay")
+        """Returns a function that sends calls through a peer which reaches etcd, or None. `PeerSync` attaches it."""
         with suppress(CorruptRecord):
             self._position = self.files.position()
             self._last_write = max(self.files.sessions().values(), default=0)
@@ -168,18 +174,23 @@ class EtcdMirror:
 
     @property
     def awaits_rebuild(self) -> bool:
+        """Whether a rebuild has begun whose etcd the mirror has not loaded yet."""
         return self._fence > self._position.recoveries
 
     def raise_fence(self, recoveries: int) -> None:
+        """Stop following any etcd that is older than the rebuild with this number."""
         self._fence = max(self._fence, recoveries)
         self.reconnect()
 
     async def reach(self, position: Position) -> None:
         """Wait until this mirror is at or beyond `position`, by `Position.order`. Raises `Unavailable` after `CATCH_UP_S`."""
-        await self._until(lambda: self._position.order >= position.order)
+        await self._wait_until(lambda: self._position.order >= position.order)
 
     def last_change(self, prefix: str, *, after_revision: int) -> int:
-        return self.files.read(lambda one: one.last_change(prefix, after_revision=after_revision))
+        """Return the revision of the last change under `prefix` after `after_revision`, or 0. A reload counts as a change."""
+        return self.files.read(
+            lambda reader: reader.last_change(prefix, after_revision=after_revision)
+        )
 
     @property
     def is_behind(self) -> bool:
@@ -189,7 +200,7 @@ class EtcdMirror:
     @is_behind.setter
     def is_behind(self, value: bool) -> None:
         self._is_behind = value
-        self._set_state(self._state)
+        self._publish_state(self._state)
 
     def require_current(self) -> None:
         """Raise `Unavailable` if the mirror is known to lack changes, because the node must not serve requests then."""
@@ -199,11 +210,12 @@ class EtcdMirror:
     def publish_to(self, publish: Callable[[int], None]) -> None:
         """Call `publish` with the cache invalidation number (`generation`), now and whenever that number changes."""
         self._publish = publish
-        self._set_state(self._state)
+        self._publish_state(self._state)
 
-    def _set_state(self, state: int) -> None:
+    def _publish_state(self, state: int) -> None:
         self._state = state
-        self._publish(STATE_BEHIND if self._is_behind else state)
+        if self._publish is not None:
+            self._publish(STATE_BEHIND if self._is_behind else state)
 
     async def move_to(self, path: Path) -> None:
         """Copy the mirror of etcd to the file `path`, and use that file from now on. The `follow` task must not be running.
@@ -216,7 +228,7 @@ class EtcdMirror:
             return ControlDump.of(*await self._source.dump())
 
         async with self._writing:
-            self._set_state(_CHANGING)
+            self._publish_state(_CHANGING)
             await self.files.move_to(path, fetch, self._position)
 
     def reconnect(self) -> None:
@@ -265,7 +277,8 @@ class EtcdMirror:
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
         """Yield the later changes as they reach the mirror. Raises `HistoryForgotten` for a gap, as after a reload."""
-        revision, reloads = after_revision, self._reloads
+        revision = after_revision
+        reloads = self._reloads
         while True:
             changed = self._advances.next  # Taken first, so that a change during the read sets it.
             if reloads != self._reloads or revision > self.files.reader.revision():
@@ -280,15 +293,20 @@ class EtcdMirror:
     # --- calls to etcd
 
     async def _call(self, call: EtcdCall) -> Item | None:
-        """While the nodes may be rebuilding etcd, repeat a read, or a write that has not been sent."""
-        clock, recoveries = asyncio.get_running_loop().time, self._position.recoveries
+        """Run a call on etcd, or through a peer if this node cannot reach etcd. Return what `execute` returns.
+
+        While the nodes may be rebuilding etcd, repeat a read, or a write that has not been sent, for up to `REBUILD_S`.
+        """
+        clock = asyncio.get_running_loop().time
+        recoveries = self._position.recoveries
         while True:
             if self.problem is None or self.find_relay() is None:
                 await self._await_connection()
             if call.names_revision and recoveries != self._position.recoveries:
                 return None  # A rebuild has renumbered the revisions, so the condition could hold by chance.
             relay = self.find_relay() if self._link is Link.DETACHED else None
-            is_repeatable = call.operation == "get" or not (relay or self.is_following)
+            will_be_sent = relay is not None or self.is_following
+            is_repeatable = call.operation == "get" or not will_be_sent
             try:
                 item = await (self._relay(relay, call) if relay else self.execute(call))
             except Unavailable:
@@ -296,7 +314,7 @@ class EtcdMirror:
                 is_early = clock() < self._failing_since_s + REBUILD_S
                 if not (is_repeatable and is_early and self.is_rebuilt_if_lost()):
                     raise
-                await asyncio.sleep(RETRY_MIN_S * 3)
+                await asyncio.sleep(_REPEAT_S)
             else:
                 self._failing_since_s = inf
                 if self._confirm_write and item is not None and call.operation != "get":
@@ -304,6 +322,7 @@ class EtcdMirror:
                 return item
 
     async def _relay(self, relay: Relay, call: EtcdCall) -> Item | None:
+        """Run a call through a peer. After a write, wait until the local mirror has it."""
         recoveries = self._position.recoveries
         item = await relay(call)
         if item is not None and call.operation != "get":
@@ -311,7 +330,8 @@ class EtcdMirror:
         return item
 
     async def _await_write(self, recoveries: int, revision: int) -> None:
-        await self._until(lambda: self._applied >= revision or self.fence != recoveries)
+        """Wait until the mirror has a write. Raises `Unavailable` if a rebuild has begun since, which may have missed it."""
+        await self._wait_until(lambda: self._applied >= revision or self.fence != recoveries)
         if self.fence != recoveries:
             raise public_error(UNCONFIRMED)
 
@@ -350,8 +370,9 @@ class EtcdMirror:
             await wait_for_event(self._attempted, CONNECT_WAIT_S)
 
     async def _write(self, call: EtcdCall) -> int | None:
+        """Send a put or delete to etcd, with its rollback markers. Return the new revision, or 0 or None if nothing changed."""
         key, expected, held = call.key, call.expected_revision, call.while_held
-        stamp = self._stamp(key if call.operation == "delete" else "")
+        stamp = self._stamp(deleted_key=key if call.operation == "delete" else "")
         try:
             if call.operation == "put":
                 return await self._source.put(
@@ -369,29 +390,33 @@ class EtcdMirror:
             key, expected_revision=expected, while_held=held, stamp=Stamp(stamp.after, {})
         )
 
-    def _stamp(self, deleted: str) -> Stamp | None:
+    def _stamp(self, deleted_key: str) -> Stamp | None:
+        """Return the condition and the markers with which a write detects a rollback of etcd. None during the bootstrap."""
         if not self._position.revision:
-            return None  # The bootstrap has not finished.
+            return None
         sessions = self.files.sessions()
-        own = sessions.get(SESSIONS + self._session, self._applied)
-        if sum(revision > own for revision in sessions.values()) > SESSIONS_KEPT // 2:
+        own_revision = sessions.get(SESSIONS + self._session, self._applied)
+        newer_sessions = [key for key, revision in sessions.items() if revision > own_revision]
+        if len(newer_sessions) > SESSIONS_KEPT // 2:
             self._session = new_session()  # Another node may be about to prune the old marker.
-        return make_stamp(self._session, sessions, deleted)
+        return make_stamp(self._session, sessions, deleted_key)
 
     async def _await_current(self, key: str) -> None:
         """Wait until the mirror has the current version of an item, so that a failed compare-and-set can be retried."""
-        item, known = await self._source.get(key), self.files.reader.get(key)
+        item = await self._source.get(key)
+        known = self.files.reader.get(key)
         if item is not None:
-            await self._until(lambda: self._applied >= item.revision)
+            await self._wait_until(lambda: self._applied >= item.revision)
         elif known is not None:
-            await self._until(lambda: self.files.reader.get(key) != known)
+            await self._wait_until(lambda: self.files.reader.get(key) != known)
 
-    async def _until(self, is_known: Callable[[], bool]) -> None:
+    async def _wait_until(self, is_reached: Callable[[], bool]) -> None:
+        """Wait until `is_reached` holds, testing it after each change. Raises `Unavailable` after `CATCH_UP_S`."""
         try:
             async with asyncio.timeout(CATCH_UP_S):
                 while True:
                     changed = self._advances.next
-                    if is_known():
+                    if is_reached():
                         return
                     await changed.wait()
         except TimeoutError as error:
@@ -437,14 +462,13 @@ class EtcdMirror:
                 if Position.of(cursor.position).generation != self._position.generation:
                     raise Unavailable("the mirror was replaced during the request")
                 last = self.files.reader.revision()
-                if later := [change for change in update.changes if change.revision > last]:
+                later = [change for change in update.changes if change.revision > last]
+                if later:
                     self._detach()
                     await self._append(later)
                 return None
-            known, other = (
-                self.files.dump_or_placeholder(),
-                ControlDump.of(update.revision, update.items),
-            )
+            known = self.files.dump_or_placeholder()
+            other = ControlDump.of(update.revision, update.items)
             if known.cluster not in {"", other.cluster}:
                 raise OtherCluster("the peer belongs to another cluster")
             if known.has_history and contains(known, other):
@@ -472,7 +496,9 @@ class EtcdMirror:
                     return
             finally:
                 self._detach()
-            delay_s, self._delay_s = self._delay_s, min(2 * self._delay_s, RETRY_MAX_S)
+            delay_s = self._delay_s
+            self._delay_s = min(2 * delay_s, RETRY_MAX_S)
+            # A waiting call can cut the pause short, except for its first part.
             await asyncio.sleep(RETRY_MIN_S * self._jitter.uniform(0.5, 1.0))
             await wait_for_event(self._retry_now, (delay_s - RETRY_MIN_S) * self._jitter.random())
 
@@ -491,7 +517,8 @@ class EtcdMirror:
                     self._link = Link.DIVERGED
                     return False
                 await self._replace(known, found)
-                self._link, self._session = Link.FOLLOWING, new_session()
+                self._link = Link.FOLLOWING
+                self._session = new_session()
         except Unavailable as error:
             if self.problem is None:
                 _log.warning("control_store_away", cause=str(error), step=explained(error).message)
@@ -500,8 +527,8 @@ class EtcdMirror:
                 self._source.forget_servers()  # A member of a replaced etcd may have responded first.
             raise
         finally:
-            attempted, self._attempted = self._attempted, asyncio.Event()
-            attempted.set()
+            self._attempted.set()
+            self._attempted = asyncio.Event()
         self.loaded.set()
         return True
 
@@ -539,28 +566,30 @@ class EtcdMirror:
                 self._watching.reschedule(0)
 
     def _is_fatal(self, error: Unavailable) -> bool:
-        """A full drive is not fatal, because the next connection to etcd rewrites the whole mirror."""
+        """Return whether `follow` must end. A full drive is no reason, because the next connection rewrites the mirror."""
         has_failed = self.files.has_failed and not self.files.is_full
         return has_failed or isinstance(error, OtherCluster)
 
     # --- writing the file, with the lock held
 
     async def _append(self, changes: Sequence[Change]) -> None:
-        self._set_state(_CHANGING)
+        self._publish_state(_CHANGING)
         await self.files.append(changes)
         self._last_write = changes[-1].revision
         self._advance(changes[-1].revision)
 
     async def _replace(self, known: ControlDump, found: ControlDump) -> None:
-        self._set_state(_CHANGING)
+        self._publish_state(_CHANGING)
         await self.files.replace(found)
-        self._reloads += known.items != found.items
+        if known.items != found.items:
+            self._reloads += 1  # The history has a gap, which ends the watches.
         self._last_write = max((item.revision for item in found.items.values()), default=0)
         self._advance(found.revision)
 
     def _advance(self, revision: int) -> None:
+        """Record that the mirror is complete up to `revision`, and wake all that wait for it."""
         self._applied = revision
         self._position = self.files.position()
-        self._set_state(next(self._states))
+        self._publish_state(next(self._states))
         self._advances.notify()
         self.changes.notify()

@@ -37,7 +37,10 @@ T = TypeVar("T")
 
 
 class MirrorFiles:
-    """The constructor and `close` block. Only one of `append`, `replace` and `move_to` may run at a time."""
+    """The files of one mirror, and its content in memory.
+
+    The constructor and `close` block. Only one of `append`, `replace` and `move_to` may run at a time.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -66,6 +69,7 @@ class MirrorFiles:
 
     @property
     def is_stalled(self) -> bool:
+        """Whether the current write to the first file has taken too long."""
         return monotonic() > self._writing_since_s + timeouts.current.mirror_stall_s
 
     @property
@@ -78,16 +82,25 @@ class MirrorFiles:
         return self._replica.is_full
 
     def successor(self, avoided: Collection[Path]) -> Path | None:
-        """Return a complete copy if a write to the first file stalls. The drive judge's verdict, `avoided`, shortens the wait."""
-        idle = (path for path, one in self._copies.items() if one.is_idle and path not in avoided)
+        """Return a complete copy that should take over because a write to the first file stalls, or else None.
+
+        The `avoided` files are on slow drives. They never take over, and any pending write to one of them counts as stalled.
+        """
         limit_s = 0.0 if self._path in avoided else timeouts.current.mirror_stall_s
-        return next(idle, None) if monotonic() > self._writing_since_s + limit_s else None
+        if monotonic() <= self._writing_since_s + limit_s:
+            return None
+        for path, replica in self._copies.items():
+            if replica.is_idle and path not in avoided:
+                return path
+        return None
 
     def failed(self) -> list[Path]:
+        """Return the paths of the files, including copies, whose last write failed."""
         files = {self._path: self._replica, **self._copies}
         return [path for path, replica in files.items() if replica.failure is not None]
 
     def read(self, query: Callable[[MemoryReader | ControlReader], T]) -> T:
+        """Run a query on the content. An I/O error marks the first file as failed, and is raised."""
         try:
             return query(self.reader)
         # SQLite reports EIO from a read as corruption.
@@ -114,16 +127,18 @@ class MirrorFiles:
         return self.read(lambda reader: reader.list(prefix, after=after, limit=limit))
 
     def sessions(self) -> dict[str, int]:
+        """Return the revision of each session marker, by its key. The markers identify the mirror's history."""
         return {item.key: item.revision for item in self.reader.list(SESSIONS, after="", limit=0)}
 
     def position(self) -> Position:
+        """Return how far the mirror has advanced. It is zero for a blank mirror, and for one that was restored from a backup."""
         if not self.cluster or self.reader.get(RESTORED_KEY) is not None:
             return Position()
         recoveries = self.reader.get(RECOVERIES_KEY)
         return Position(
-            0 if recoveries is None else int(recoveries.value),
-            len(self.reader.list(REPAIRS, after="", limit=0)),
-            self.reader.revision(),
+            recoveries=0 if recoveries is None else int(recoveries.value),
+            repairs=len(self.reader.list(REPAIRS, after="", limit=0)),
+            revision=self.reader.revision(),
         )
 
     def dump_or_placeholder(self) -> ControlDump:
@@ -141,13 +156,17 @@ class MirrorFiles:
             if len(changes) < WATCH_ROWS_MAX:
                 stamps = self.reader.list(STAMPS, after="", limit=0)
                 changes += [
-                    Change(s.key, s.value, s.revision) for s in stamps if s.revision > after
+                    Change(stamp.key, stamp.value, stamp.revision)
+                    for stamp in stamps
+                    if stamp.revision > after
                 ]
                 changes.sort(key=lambda change: change.revision)
                 return changes
         return None
 
     async def append(self, changes: Sequence[Change]) -> None:
+        """Write changes to the first file, and then to memory and the copies."""
+
         def remember() -> None:
             if isinstance(self.reader, MemoryReader):
                 self.reader.append(changes)
@@ -155,10 +174,12 @@ class MirrorFiles:
         await self._write(lambda replica: replica.append(*changes), remember)
 
     async def replace(self, dump: ControlDump) -> None:
+        """Replace the content of the first file, and then that of memory and the copies."""
         remember = partial(self._remember, dump)
         await self._write(lambda replica: replica.load_dump(dump.items, dump.revision), remember)
 
     def _remember(self, dump: ControlDump) -> None:
+        """Serve reads from `dump`. If memory already has the same items, keep it with its history."""
         if isinstance(self.reader, ControlReader):
             self.reader.close()
         elif self.reader.holds(dump):
@@ -168,7 +189,9 @@ class MirrorFiles:
     async def _write(
         self, write: Callable[[ControlReplica], Awaitable[None]], remember: Callable[[], None]
     ) -> None:
-        def spread() -> None:
+        """Run `write` on the first file and wait for it. Then call `remember`, and queue `write` for each working copy."""
+
+        def update_memory_and_copies() -> None:
             remember()
             for replica in self._copies.values():
                 if replica.failure is None:
@@ -178,11 +201,11 @@ class MirrorFiles:
         try:
             await write(self._replica)
         except asyncio.CancelledError:
-            spread()  # The write to the first file goes on too.
+            update_memory_and_copies()  # The write to the first file goes on too.
             raise
         finally:
             self._writing_since_s = inf
-        spread()
+        update_memory_and_copies()
 
     def keep_copies(self, paths: Collection[Path]) -> list[Path]:
         """Close the copies that are not in `paths` or have failed. Return the paths that have no copy."""
@@ -192,10 +215,11 @@ class MirrorFiles:
         return [path for path in paths if path not in self._copies]
 
     async def add_copy(self, path: Path) -> None:
-        """Raises `apsw.Error`, `OSError` or `CorruptRecord`. The copy is written in the background."""
+        """Start a copy at `path`, which is written in the background. Raises `apsw.Error`, `OSError` or `CorruptRecord`."""
         if isinstance(self.reader, ControlReader):
             raise CorruptRecord("the mirror is damaged")
-        replica = self._copies[path] = await _open(path)
+        replica = await _open(path)
+        self._copies[path] = replica
         known = self.dump()
         replica.load_dump(known.items, known.revision)
 
@@ -220,18 +244,23 @@ class MirrorFiles:
             raise
         self._remember(known)
         _abandon(self._replica)
-        self._path, self._replica = path, replica
+        self._path = path
+        self._replica = replica
 
 
 def _is_before(dump: ControlDump, reached: Position) -> bool:
-    """An etcd that is still being filled has no history, and so is before every mirror that has one."""
+    """Return whether a dump of etcd lacks changes of a mirror that has `reached` a position.
+
+    An etcd that is still being filled has no history, and so is before every mirror that has one.
+    """
     if not dump.has_history:
         return reached.revision > 0
-    repairs = sum(key.startswith(REPAIRS) for key in dump.items)
-    return (dump.recoveries, repairs, dump.revision) < reached.order
+    repair_keys = [key for key in dump.items if key.startswith(REPAIRS)]
+    return (dump.recoveries, len(repair_keys), dump.revision) < reached.order
 
 
 def _dump(reader: MemoryReader | ControlReader) -> ControlDump:
+    """Read all items at one revision. The read is repeated if a write comes in between."""
     while True:
         revision = reader.revision()
         items = reader.list("", after="", limit=0)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -28,10 +28,12 @@ __all__ = ["ETCD_FOLDER", "ControlLocation", "has_member", "locate_control", "un
 T = TypeVar("T")
 
 ETCD_FOLDER: Final = Path(FOLDER, "etcd")
+_UNUSABLE: Final = "?"
+"""Stands for the owner of a drive that hangs or cannot be written. It matches no node ID."""
 
 
 class ControlLocation(NamedTuple):
-    """`mirror` and `member` may be the same data directory. Both are None for a gateway."""
+    """The data directories of a node's mirror and etcd member. They may be the same, and both are None for a gateway."""
 
     mirror: Path | None = None
     """None if no directory is known to be a drive of this node. The mirror then begins in a temporary folder."""
@@ -42,18 +44,15 @@ class ControlLocation(NamedTuple):
 
     def drives(self) -> list[Path]:
         """Return the directories that hold a working drive of this node now. Blocks."""
-        return [each for each in self.directories if _owner(each) in {self.node, ""}]
+        return [path for path in self.directories if _owner(path) in {self.node, ""}]
 
     def fence(self) -> int:
-        """Return the number of the last rebuild of etcd in which this node took part. Blocks."""
-        return max(
-            (
-                unless_hung(read_fence, directory / ETCD_FOLDER, default=0)
-                for directory in [*self.drives(), self.member]
-                if directory
-            ),
-            default=0,
-        )
+        """Return the number of the last rebuild of etcd in which this node took part, or 0. Blocks."""
+        directories = self.drives()
+        if self.member is not None:
+            directories.append(self.member)
+        fences = [unless_hung(read_fence, path / ETCD_FOLDER, default=0) for path in directories]
+        return max(fences, default=0)
 
 
 def unless_hung(read: Callable[[Path], T], path: Path, *, default: T) -> T:
@@ -78,30 +77,62 @@ def locate_control(directories: Sequence[Path], node: NodeId) -> ControlLocation
     # The opened drives have absolute paths, and another spelling would count as another directory.
     directories = [directory.absolute() for directory in directories]
     owners = {directory: _owner(directory) for directory in directories}
-    own = [directory for directory, owner in owners.items() if owner in {node, ""}]
+    node_drives = [directory for directory, owner in owners.items() if owner in {node, ""}]
     blank = [directory for directory, owner in owners.items() if owner is None]
-    usable = own or [at for at in blank if unless_hung(os.path.isdir, at / FOLDER, default=False)]
+    usable = node_drives
+    if (
+        not usable
+    ):  # A first start that was interrupted has left its files in unformatted directories.
+        usable = [
+            path for path in blank if unless_hung(os.path.isdir, path / FOLDER, default=False)
+        ]
     if not usable:
-        return ControlLocation(None, next(iter(blank), None))
-    ages = {at: unless_hung(mirror_in, at, default=StoredMirror()) for at in usable}
-    member = max(usable, key=lambda at: (unless_hung(has_member, at, default=False), ages[at]))
-    ids = tuple(label.drive for label in read_labels(own).values())
-    newest = [at for at in dict.fromkeys([member, *usable]) if ages[at] == max(ages.values())]
-    intact = (at for at in newest if unless_hung(has_intact_mirror, at, default=False))
-    return ControlLocation(next(intact, newest[0]), member, directories, node, ids)
+        return ControlLocation(mirror=None, member=blank[0] if blank else None)
+    mirrors = {path: unless_hung(mirror_in, path, default=StoredMirror()) for path in usable}
+
+    def rank_for_member(directory: Path) -> tuple[bool, StoredMirror]:
+        return unless_hung(has_member, directory, default=False), mirrors[directory]
+
+    member = max(usable, key=rank_for_member)
+    drive_ids = tuple(label.drive for label in read_labels(node_drives).values())
+    return ControlLocation(
+        mirror=_best_mirror(mirrors, preferred=member),
+        member=member,
+        directories=directories,
+        node=node,
+        drive_ids=drive_ids,
+    )
+
+
+def _best_mirror(mirrors: Mapping[Path, StoredMirror], preferred: Path) -> Path:
+    """Return a directory with the newest mirror: an intact one if there is any, and among equals the `preferred` one. Blocks."""
+    newest_mirror = max(mirrors.values())
+    in_order = [preferred, *(directory for directory in mirrors if directory != preferred)]
+    newest = [directory for directory in in_order if mirrors[directory] == newest_mirror]
+    for directory in newest:
+        if unless_hung(has_intact_mirror, directory, default=False):
+            return directory
+    return newest[0]
 
 
 def _owner(directory: Path) -> str | None:
-    """Return the node mark of a drive, None for a directory without a drive, and "?" for one that cannot be written."""
+    """Return the ID of the node that a drive is marked with, or an empty string if it has no mark. Blocks.
+
+    Return None for a directory without a drive, and `_UNUSABLE` for a drive that hangs or cannot be written.
+    """
     with suppress(TimeoutError):
         return attempt(directory, partial(_read_owner, directory))
-    return "?"
+    return _UNUSABLE
 
 
 def _read_owner(directory: Path) -> str | None:
+    """Like `_owner`, without a time limit."""
     try:
-        if (identity := read_identity(directory, is_shared=True)) is None:
-            return None
+        identity = read_identity(directory, is_shared=True)
     except DriveUnavailable:
-        return "?"
-    return read_node(directory, identity.cluster_id) if os.access(directory, os.W_OK) else "?"
+        return _UNUSABLE
+    if identity is None:
+        return None
+    if not os.access(directory, os.W_OK):
+        return _UNUSABLE
+    return read_node(directory, identity.cluster_id)

@@ -28,6 +28,7 @@ class MemoryReader:
 
     @classmethod
     def of(cls, dump: ControlDump) -> Self:
+        """Return a reader with the items of a dump. Its history begins at that dump."""
         return cls(ControlState(dict(dump.items), [Change(DUMP_KEY, None, dump.revision)]))
 
     def holds(self, dump: ControlDump) -> bool:
@@ -35,6 +36,7 @@ class MemoryReader:
         return 0 < self.revision() <= dump.revision and self._state.items == dump.items
 
     def append(self, changes: Sequence[Change]) -> None:
+        """Apply changes to the items, the sorted keys and the history."""
         for change in changes:
             exists = change.key in self._state.items
             if change.value is None and exists:
@@ -53,19 +55,29 @@ class MemoryReader:
         return self._state.items.get(key)
 
     def list(self, prefix: str, *, after: str, limit: int) -> Sequence[Item]:
-        keys, items = self._keys, self._state.items
+        """Return the items under `prefix` whose keys follow `after`, in order. A `limit` of 0 means all."""
+        keys = self._keys
         start = max(bisect_left(keys, prefix), bisect_right(keys, after))
         end = bisect_left(keys, prefix + KEY_END)
-        return [items[key] for key in keys[start : min(end, start + limit) if limit else end]]
+        if limit:
+            end = min(end, start + limit)
+        items = self._state.items
+        return [items[key] for key in keys[start:end]]
 
     def changes(self, prefix: str, *, after_revision: int) -> Sequence[Change]:
+        """Return the next changes under `prefix`. Raises `HistoryForgotten` if the history does not reach back that far."""
         history = self._state.changes
-        if history and after_revision + (history[0].key != DUMP_KEY) < history[0].revision:
-            raise HistoryForgotten(revision=after_revision)
+        if history:
+            # The history is complete after the revision of a dump, or else after the one before its first change.
+            first = history[0]
+            complete_after = first.revision if first.key == DUMP_KEY else first.revision - 1
+            if after_revision < complete_after:
+                raise HistoryForgotten(revision=after_revision)
         found = (change for change in self._after(after_revision) if change.key.startswith(prefix))
         return [*islice(found, WATCH_ROWS_MAX)]
 
     def last_change(self, prefix: str, *, after_revision: int) -> int:
+        """Return the revision of the last change under `prefix` after `after_revision`, or 0. A dump counts as a change."""
         for change in reversed(self._after(after_revision)):
             if change.key == DUMP_KEY or change.key.startswith(prefix):
                 return change.revision

@@ -14,7 +14,10 @@ __all__ = ["check_identity", "shares_history"]
 def check_identity(
     known: ControlDump, found: ControlDump, fence: int, *, is_rebuilding: bool
 ) -> None:
-    """Raise unless the etcd that holds `found` is the current one of the cluster whose mirror holds `known`."""
+    """Raise unless the etcd that holds `found` is the current one of the cluster whose mirror holds `known`.
+
+    `fence` is the number of the newest known rebuild, and `is_rebuilding` says that the nodes are carrying it out.
+    """
     is_unfinished = not found.cluster or found.recoveries < fence
     if is_unfinished and is_rebuilding:
         raise ControlStoreUnfit("the nodes are rebuilding it: wait for that to end")

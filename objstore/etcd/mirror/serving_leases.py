@@ -53,6 +53,7 @@ _USABLE_SHARE: Final = 0.9 / 1.1
 _OLD_LEASE_S: Final = 1.8
 """How long release 0.2.0 waits for a lease. It uses its own for 1.71 s, which `lease_s` covers."""
 _LONG_LEASE_LEVEL: Final = 4
+"""Releases below this feature level wait only `_OLD_LEASE_S` for a lease."""
 _ROUND_S: Final = 0.5
 """After a renewal, round 1 asks the fewest peers that suffice, and later rounds ask all. The last before the expiry adds etcd."""
 _PENDING_MAX: Final = 8
@@ -73,16 +74,19 @@ _log = structlog.get_logger("objstore.control")
 
 
 class _Electorate:
-    """Release 0.2.0 also counts nodes without data. Majorities overlap only if all nodes count the same ones."""
+    """The nodes that count toward a majority: the data nodes, or all nodes with drives while one runs release 0.2.0.
+
+    That release also counts nodes without data, and majorities overlap only if all nodes count the same ones.
+    """
 
     def __init__(self, members: tuple[NodeRecord, ...]) -> None:
         self.members = members
         self.is_mixed = any(0 < member.level < _LONG_LEASE_LEVEL for member in members)
-        self.voters: dict[str, NodeRecord] = {
-            m.node_id: m
-            for m in members
-            if (m.has_drives and m.out != REMOVED if self.is_mixed else m.is_data_node)
-        }
+        if self.is_mixed:
+            voters = [member for member in members if member.has_drives and member.out != REMOVED]
+        else:
+            voters = [member for member in members if member.is_data_node]
+        self.voters: dict[str, NodeRecord] = {voter.node_id: voter for voter in voters}
 
 
 class ServingLeases:
@@ -100,7 +104,8 @@ class ServingLeases:
         self.lease = Lease(lambda: self._end_s, now_s)
         self._apply_iam: Propagate | None = None
         """None until `renew` runs. Until then the node has no lease, so it can confirm a change without waiting."""
-        self._publish: Callable[[float], None] = lambda _end_s: None
+        self._publish: Callable[[float], None] | None = None
+        """Passes the end of the lease to the workers. None until `renew` runs, which a failed start may never reach."""
         self._node_id = node_id
         self._mirror = mirror
         self._peers = peers
@@ -118,10 +123,12 @@ class ServingLeases:
         self._received: dict[str, float] = {}
         """By peer: when this node asked for the last grant that counts."""
         self._granted: dict[str, float] = {}
-        self._seen: dict[str, tuple[int, float]] = {}
+        """By peer: when this node last granted it a lease."""
+        self._etcd_lease_items: dict[str, tuple[int, float]] = {}
         """By key: the revision of a lease in etcd, and when this node first saw it."""
         self._applying = asyncio.Lock()
-        self._applied = mirror.position.generation, 0
+        self._applied = (mirror.position.generation, 0)
+        """The generation and revision of the mirror up to which all local processes have applied the IAM changes."""
 
     def register(self, router: Router) -> None:
         router.register_immediate(_GRANT, self._grant)
@@ -142,37 +149,40 @@ class ServingLeases:
 
         Raises `Unavailable` if so few nodes have confirmed the changes that an automatic rebuild of etcd could miss them.
         """
-        position, loop = self._mirror.newest, asyncio.get_running_loop()
-        ends_s = await self._etcd_leases()
+        position = self._mirror.newest
+        loop = asyncio.get_running_loop()
+        lease_ends_s = await self._etcd_leases()
         confirmed = {self._node_id}
 
-        def note(granted: dict[str, float]) -> None:
-            for node, left_s in granted.items():
-                ends_s[node] = max(ends_s.get(node, 0.0), self._now_s() + left_s)
+        def record_leases(granted: dict[str, float]) -> None:
+            for node, remaining_s in granted.items():
+                lease_ends_s[node] = max(lease_ends_s.get(node, 0.0), self._now_s() + remaining_s)
 
-        async def ask(peer: RemoteNode) -> None:
+        async def request_confirmation(peer: RemoteNode) -> None:
             node = peer.node_id
             with suppress(ObjstoreError):
-                note(await CONFIRM.call(peer, tuple(position)))
+                record_leases(await CONFIRM.call(peer, tuple(position)))
                 confirmed.add(node)
 
-        note(self._outstanding())
-        calls = {loop.create_task(ask(peer)) for peer in self._peers if peer.is_connected}
+        record_leases(self._outstanding())
+        connected = [peer for peer in self._peers if peer.is_connected]
+        calls = {loop.create_task(request_confirmation(peer)) for peer in connected}
         try:
             await self._apply_locally()
             while True:
-                end_s = max((s for node, s in ends_s.items() if node not in confirmed), default=0)
-                left_s = end_s - self._now_s()
-                if left_s <= 0 and (not calls or self._is_majority(confirmed)):
+                # A node that has not confirmed may serve without the changes until its lease ends.
+                ends_s = [end_s for node, end_s in lease_ends_s.items() if node not in confirmed]
+                wait_s = max(ends_s, default=0) - self._now_s()
+                if wait_s <= 0 and (not calls or self._is_majority(confirmed)):
                     break
                 if calls:
                     _, calls = await asyncio.wait(
                         calls,
-                        timeout=left_s if left_s > 0 else None,
+                        timeout=wait_s if wait_s > 0 else None,
                         return_when=asyncio.FIRST_COMPLETED,
                     )
                 else:
-                    await asyncio.sleep(left_s)
+                    await asyncio.sleep(wait_s)
         finally:
             await cancel_and_wait(calls)
         if self._is_majority(confirmed) or not self._mirror.is_rebuilt_if_lost():
@@ -183,12 +193,17 @@ class ServingLeases:
             raise public_error(UNCONFIRMED)
 
     async def are_voters_known(self, confirmed: Collection[str] = ()) -> bool:
-        """Return whether most data nodes have the current node records, according to their last heartbeats."""
+        """Return whether most data nodes have the current node records, according to their last heartbeats.
+
+        The `confirmed` nodes are known to have them. A release without leases does not need them, and so counts too.
+        """
         items = [item for item in await self._mirror.list(NODES) if decode_node(item).has_drives]
         revision = max((item.revision for item in items), default=0)
         needed = self._mirror.position._replace(revision=revision).order
         informed = [
-            p.node_id for p in self._peers if Position.of(p.control_position).order >= needed
+            peer.node_id
+            for peer in self._peers
+            if Position.of(peer.control_position).order >= needed
         ]
         leaseless = [
             member.node_id for member in self._members() if 0 < member.level < _LEASE_LEVEL
@@ -196,6 +211,7 @@ class ServingLeases:
         return self._is_majority({self._node_id, *confirmed, *informed, *leaseless})
 
     async def _confirm(self, position: tuple[int, ...]) -> dict[str, float]:
+        """Wait until all local processes have applied a writer's `position`. Return the seconds left of each granted lease."""
         await self._mirror.reach(Position.of(position))
         if self._mirror.fence > Position.of(position).recoveries:
             raise public_error(UNCONFIRMED)  # The rebuilt etcd may lack the change.
@@ -204,6 +220,7 @@ class ServingLeases:
         return granted
 
     def _grant(self, node_id: str) -> tuple[int, ...]:
+        """Grant a lease to a peer, and return the position that its mirror must reach before it uses the lease."""
         self._granted[node_id] = self._now_s()
         return tuple(self._mirror.newest)
 
@@ -214,29 +231,39 @@ class ServingLeases:
         """Return the seconds left of each granted lease. The previous run of this node may have granted one to every member."""
         oldest_s = self._now_s() - timeouts.current.lease_s
         self._granted = {node: at_s for node, at_s in self._granted.items() if at_s > oldest_s}
-        earlier = self._members() if self._started_s > oldest_s else ()
-        granted = {str(member.node_id): self._started_s for member in earlier} | self._granted
+        granted: dict[str, float] = {}
+        if self._started_s > oldest_s:
+            granted = {str(member.node_id): self._started_s for member in self._members()}
+        granted.update(self._granted)
         return {node: at_s - oldest_s for node, at_s in granted.items()}
 
     async def _etcd_leases(self) -> dict[str, float]:
         """Return, by node, the latest possible end of a lease from etcd: it began before this node saw its item."""
         for item in await self._mirror.list(LEASES):
-            if self._seen.get(item.key, (0, 0.0))[0] != item.revision:
-                self._seen[item.key] = item.revision, self._now_s()
+            known_revision, _ = self._etcd_lease_items.get(item.key, (0, 0.0))
+            if known_revision != item.revision:
+                self._etcd_lease_items[item.key] = item.revision, self._now_s()
         lease_s = timeouts.current.lease_s
-        return {key.removeprefix(LEASES): at_s + lease_s for key, (_, at_s) in self._seen.items()}
+        return {
+            key.removeprefix(LEASES): at_s + lease_s
+            for key, (_, at_s) in self._etcd_lease_items.items()
+        }
 
     async def _apply_locally(self) -> None:
+        """Wait until all processes of this node have applied the IAM changes that are in the mirror."""
         async with self._applying:
-            generation, revision = self._mirror.position.generation, await self._mirror.revision()
+            generation = self._mirror.position.generation
+            revision = await self._mirror.revision()
             if self._apply_iam is None or (generation, revision) == self._applied:
                 return
-            known, after = self._applied
-            if generation != known or revision < after:
+            applied_generation, applied_revision = self._applied
+            if generation != applied_generation or revision < applied_revision:
                 await self._apply_iam(Write(IAM, RENUMBERED))
-            elif changed := self._mirror.last_change(IAM, after_revision=after):
-                await self._apply_iam(Write(IAM, changed))
-            self._applied = generation, revision
+            else:
+                last_change = self._mirror.last_change(IAM, after_revision=applied_revision)
+                if last_change:
+                    await self._apply_iam(Write(IAM, last_change))
+            self._applied = (generation, revision)
 
     # --- the lease of this node
 
@@ -245,39 +272,46 @@ class ServingLeases:
 
         `apply_iam` waits until all local processes have applied an IAM change. Their other caches follow the mirror at once.
         """
-        self._apply_iam, self._publish = apply_iam, publish
+        self._apply_iam = apply_iam
+        self._publish = publish
         pending: Counter[RemoteNode | None] = Counter()
-        had_problem, position = False, Position()
+        had_problem = False
+        position = Position()
         self._due_s = self._now_s()
         async with asyncio.TaskGroup() as group:
             while True:
                 self._rounds += 1
                 for source in self._sources():
-                    if pending[source] < (1 if source is None else _PENDING_MAX):
+                    pending_max = 1 if source is None else _PENDING_MAX
+                    if pending[source] < pending_max:
                         pending[source] += 1
                         renewal = group.create_task(self._renew_at(source))
-                        renewal.add_done_callback(partial(_release, pending, source))
+                        renewal.add_done_callback(partial(_count_finished, pending, source))
                 if self._is_majority({self._node_id}):
                     await self._extend(self._now_s())
                 if position != self._mirror.newest:
                     position = self._mirror.newest
                     await self._etcd_leases()  # Seen early, an old item delays no change.
                 await asyncio.sleep(until_tick(_ROUND_S))
-                if (problem := self.problem()) and not had_problem:
+                problem = self.problem()
+                if problem and not had_problem:
                     _log.error("serving_lease_lost", cause=problem)
                 had_problem = bool(problem)
 
     async def release(self) -> None:
         """End the lease at a shutdown, and tell the peers. `renew` must have ended."""
         self._end_s = 0.0
-        self._publish(0.0)
+        if self._publish is not None:
+            self._publish(0.0)
         await _RELEASE.broadcast([peer for peer in self._peers if peer.is_connected], self._node_id)
 
     def _voters(self) -> dict[str, NodeRecord]:
         return self._electorate().voters
 
     def _electorate(self) -> _Electorate:
-        if (members := tuple(self._members())) != self._last_electorate.members:
+        """Return the nodes that count toward a majority. The result is cached until the node records change."""
+        members = tuple(self._members())
+        if members != self._last_electorate.members:
             self._last_electorate = _Electorate(members)
         return self._last_electorate
 
@@ -286,18 +320,24 @@ class ServingLeases:
         return 2 * len(voters.keys() & nodes) > len(voters)
 
     def _sources(self) -> Sequence[RemoteNode | None]:
-        """Return the peers to ask in this round. None stands for etcd."""
+        """Return the peers to ask for a grant in this round. None stands for etcd."""
         if self._mirror.is_behind:
             return ()  # This node could not use a grant, but every change would wait for it.
         voters = self._voters()
         peers = [peer for peer in self._peers if peer.is_connected and peer.node_id in voters]
         if self._rounds == 1:
+            # Ask only as many as a majority needs, those with the latest grants first.
+            needed = len(voters) // 2 + 1
+            if self._node_id in voters:
+                needed -= 1
             peers.sort(key=lambda peer: -self._received.get(peer.node_id, 0.0))
-            return peers[: len(voters) // 2 + 1 - (self._node_id in voters)]
-        has_etcd = self._mirror.is_following or self._mirror.find_relay() is not None
-        is_catching_up = self._catching_up_count and self._rounds * _ROUND_S <= _NOT_READY_S
-        is_last = self._rounds >= self._usable_s() // _ROUND_S
-        return [*peers, None] if has_etcd and is_last and not is_catching_up else peers
+            return peers[:needed]
+        reaches_etcd = self._mirror.is_following or self._mirror.find_relay() is not None
+        is_catching_up = self._catching_up_count > 0 and self._rounds * _ROUND_S <= _NOT_READY_S
+        is_about_to_expire = self._rounds >= self._usable_s() // _ROUND_S
+        if reaches_etcd and is_about_to_expire and not is_catching_up:
+            return [*peers, None]
+        return peers
 
     def _usable_s(self) -> float:
         """Return how long a renewal lasts. Any member can be a writer, so the one that waits least decides."""
@@ -305,6 +345,7 @@ class ServingLeases:
         return _USABLE_SHARE * (_OLD_LEASE_S if is_mixed else timeouts.current.lease_s)
 
     async def _renew_at(self, source: RemoteNode | None) -> None:
+        """Try once to renew the lease: with a grant from a peer, or with a write to etcd if `source` is None."""
         asked_s = self._now_s()
         with suppress(ObjstoreError, TimeoutError):
             if source is None:
@@ -316,6 +357,7 @@ class ServingLeases:
             await self._count_grant(node, asked_s)
 
     async def _catch_up(self, position: Position, asked_s: float) -> None:
+        """Wait until the mirror has reached the position of a grant. Raises `TimeoutError` `WAIT_S` after the request."""
         if self._mirror.position.order >= position.order:
             return
         self._catching_up_count += 1
@@ -336,6 +378,7 @@ class ServingLeases:
                 return
 
     async def _position_at(self, peer: RemoteNode) -> Position:
+        """Request a grant from a peer, and return the position that the mirror must reach to use it."""
         try:
             return Position.of(await _GRANT.call(peer, self._node_id))
         except ObjstoreError as error:
@@ -345,14 +388,21 @@ class ServingLeases:
             raise
 
     async def _extend(self, asked_s: float) -> None:
+        """Apply the mirror's changes in all processes, and then extend the lease by a renewal that was requested at `asked_s`."""
         await self._apply_locally()
-        if (end_s := asked_s + self._usable_s()) > self._end_s:
-            self._end_s, self._rounds = end_s, 0
+        end_s = asked_s + self._usable_s()
+        if end_s > self._end_s:
+            self._end_s = end_s
+            self._rounds = 0
             self._due_s = self._now_s() + self._usable_s()
-            self._publish(self._end_s)
+            if self._publish is not None:
+                self._publish(end_s)
 
 
-def _release(pending: Counter[RemoteNode | None], source: RemoteNode | None, _task: object) -> None:
+def _count_finished(
+    pending: Counter[RemoteNode | None], source: RemoteNode | None, _task: object
+) -> None:
+    """Lower the number of requests in flight to `source`, after one has ended."""
     pending[source] -= 1
     if not pending[source]:
         pending.pop(source)

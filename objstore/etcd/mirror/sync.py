@@ -34,13 +34,19 @@ from objstore.runtime.tasks import Pacer, TaskScope, gather
 __all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync", "Repairer", "await_current"]
 
 LAG_S: Final = 1.0
+"""How long a node that follows etcd waits for a change before it fetches that from a peer."""
 BEHIND_S: Final = 10.0
+"""How long a node keeps serving although a peer has changes that it lacks."""
 _TICK_S: Final = 0.2
+"""How often the peers' positions are compared while the mirror lags or does not follow etcd."""
 _RETRY_S: Final = 2.0
+"""The pause after a failed fetch, connection or repair."""
 _FETCHES_MAX: Final = 2
-"""A second fetch from another peer covers one that hangs."""
+"""The most fetches in flight. A second one from another peer covers one that hangs."""
 _FIRST_BEAT_S: Final = 2.0
+"""How long a start waits for the peers' positions."""
 _POLL_S: Final = 0.02
+"""The pause in the short waits for a mirror to catch up."""
 
 UPDATES: Final = SizedMethod[Cursor, Update]("control.updates", 30.0)
 """Returns what the caller's mirror lacks."""
@@ -104,7 +110,7 @@ class PeerSync:
         self._peers = peers
         self._repairer = repairer
         self._lags: dict[str, _Lag] = {}
-        self._settled: dict[str, Position] = {}
+        self._without_news: dict[str, Position] = {}
         """By address: a position that is higher than the local one, but has nothing new."""
         self._fetching: set[str] = set()
         self._retry_at_s: dict[str, float] = {}
@@ -166,20 +172,25 @@ class PeerSync:
                         self._mirror.changes.notify()
                         await asyncio.sleep(_POLL_S)
 
-        while await changed.wait():
+        while True:
+            await changed.wait()
             changed.clear()
-            await gather(poll(p, self._mirror.position) for p in self._peers if self._is_online(p))
+            online = [peer for peer in self._peers if self._is_online(peer)]
+            await gather(poll(peer, self._mirror.position) for peer in online)
 
     def _tick(self) -> None:
-        now_s, mirror = asyncio.get_running_loop().time(), self._mirror
+        """Start the fetches that are due, and decide whether the mirror is so far behind that the node must not serve."""
+        now_s = asyncio.get_running_loop().time()
+        mirror = self._mirror
         self._note_lags(now_s)
         for peer in self._peers:
             lag = self._lags.get(peer.address)
             if lag is not None and self._is_due(lag, now_s) and self._start_fetch(peer):
                 break
-        is_waiting = not mirror.loaded.is_set() and now_s >= (self._load_at_s or 0.0)
-        if is_waiting and (relay := self._relay_peer()) is not None:
-            self._start_fetch(relay)
+        if not mirror.loaded.is_set() and not self._is_waiting_for_etcd(now_s):
+            relay = self._relay_peer()
+            if relay is not None:
+                self._start_fetch(relay)
         is_overdue = any(now_s - lag.since_s >= BEHIND_S for lag in self._lags.values())
         is_behind = is_overdue or (self._repairer.has_conflicts and not mirror.is_following)
         if is_behind and not mirror.is_behind:
@@ -189,43 +200,57 @@ class PeerSync:
         mirror.is_behind = is_behind
 
     def _is_due(self, lag: _Lag, now_s: float) -> bool:
-        """Delay a fetch while etcd may still deliver the change, or while a diverged peer may still repair etcd itself."""
-        if not self._mirror.position.revision and now_s < (self._load_at_s or 0.0):
+        """Return whether to fetch now. A fetch waits while etcd may deliver the change, or a diverged peer may repair etcd."""
+        if not self._mirror.position.revision and self._is_waiting_for_etcd(now_s):
             return False  # A blank mirror takes its cluster from etcd, if that responds.
         waits = self._mirror.is_following or lag.position.link == Link.DIVERGED
         return not waits or now_s - lag.since_s >= LAG_S
 
+    def _is_waiting_for_etcd(self, now_s: float) -> bool:
+        """Return whether a starting node still gives etcd time to load the mirror, before it uses a peer."""
+        return self._load_at_s is not None and now_s < self._load_at_s
+
     def _note_lags(self, now_s: float) -> None:
+        """Record which peers have changes that the local mirror lacks. A lag keeps its start until its position is reached."""
         lags = {}
         has_source = self._mirror.is_following or self.find_relay() is not None
         for peer in self._peers:
             position = Position.of(peer.control_position)
-            # Changes that only an offline peer has are unavailable, so waiting for them would never end.
-            if self._has_news(peer, position) and (self._is_online(peer) or not has_source):
-                lag = self._lags.get(peer.address)
-                is_open = lag is not None and self._has_news(peer, lag.position)
-                lags[peer.address] = lag if lag is not None and is_open else _Lag(position, now_s)
+            if not self._has_news(peer, position):
+                continue
+            if has_source and not self._is_online(peer):
+                continue  # Changes that only an offline peer has are unavailable, so waiting for them would never end.
+            earlier = self._lags.get(peer.address)
+            if earlier is not None and self._has_news(peer, earlier.position):
+                lags[peer.address] = earlier
+            else:
+                lags[peer.address] = _Lag(position, since_s=now_s)
         self._lags = lags
 
     def _is_online(self, peer: MirrorPeer) -> bool:
         return peer.is_connected and self._is_alive(peer.node_id)
 
     def _has_news(self, peer: MirrorPeer, position: Position) -> bool:
-        own = self._mirror.position
-        settled = self._settled.get(peer.address, Position())
-        is_checked = settled.order == position.order and position.link != Link.DIVERGED
-        if is_checked or settled == position or not position.revision:
+        """Return whether a peer's mirror at `position` may have changes that the local mirror lacks."""
+        if not position.revision:
             return False
-        if not own.revision:  # While etcd is lost, a recovery must see that this mirror is blank.
+        fetched = self._without_news.get(peer.address, Position())
+        is_diverged = position.link == Link.DIVERGED
+        # A peer that has diverged since the last fetch is fetched from again, because etcd needs its changes.
+        if fetched == position or (fetched.order == position.order and not is_diverged):
+            return False
+        local = self._mirror.position
+        if not local.revision:  # While etcd is lost, a recovery must see that this mirror is blank.
             return position.link == Link.FOLLOWING
-        return position.order > own.order or (position.link == Link.DIVERGED and position != own)
+        return position.order > local.order or (is_diverged and position != local)
 
     def _start_fetch(self, peer: MirrorPeer) -> bool:
         """Fetch from a peer in the background. Return False if it is offline, busy, or has just failed."""
-        address, loop = peer.address, asyncio.get_running_loop()
+        address = peer.address
+        loop = asyncio.get_running_loop()
         is_free = address not in self._fetching and len(self._fetching) < _FETCHES_MAX
-        is_rested = loop.time() >= self._retry_at_s.get(address, 0.0)
-        if self._group is None or not (self._is_online(peer) and is_free and is_rested):
+        may_retry = loop.time() >= self._retry_at_s.get(address, 0.0)
+        if self._group is None or not (self._is_online(peer) and is_free and may_retry):
             return False
 
         def finish(fetch: asyncio.Task[bool]) -> None:
@@ -238,34 +263,40 @@ class PeerSync:
         return True
 
     async def _fetch(self, peer: MirrorPeer) -> bool:
-        """Return whether the mirror now has all changes that the peer had."""
-        mirror, position = self._mirror, Position.of(peer.control_position)
-        is_rebuilt = mirror.position.revision and position.recoveries > mirror.position.recoveries
+        """Bring the mirror up to date from a peer. Return whether it now has all changes that the peer had.
+
+        If the peer has changes that etcd has lost, write them back to etcd. If it follows a newer etcd, only raise the fence.
+        """
+        mirror = self._mirror
+        position = Position.of(peer.control_position)
+        is_rebuilt = (
+            mirror.position.revision != 0 and position.recoveries > mirror.position.recoveries
+        )
         if is_rebuilt or mirror.awaits_rebuild:
             mirror.raise_fence(position.recoveries)
             return False
         cursor = mirror.cursor()
         try:
-            diverged = await mirror.apply(
-                cursor, await UPDATES.call(peer, cursor, framed_bytes_max=0)
-            )
-            if diverged is not None and not (
-                mirror.is_following and await self._repairer.repair(diverged)
-            ):
-                return False
+            update = await UPDATES.call(peer, cursor, framed_bytes_max=0)
+            diverged = await mirror.apply(cursor, update)
+            if diverged is not None:
+                is_repaired = mirror.is_following and await self._repairer.repair(diverged)
+                if not is_repaired:
+                    return False
         except OtherCluster:
-            self._settled[peer.address] = position
+            self._without_news[peer.address] = position
             return False
         except ObjstoreError as error:
             _log.warning("control_updates_failed", peer=peer.address, cause=str(error))
             return False
-        self._settled[peer.address] = position
+        self._without_news[peer.address] = position
         self._lags.pop(peer.address, None)
         if position.link == Link.FOLLOWING:
             mirror.loaded.set()
         return True
 
     async def _repair_own(self) -> None:
+        """Whenever etcd has lost changes of the local mirror, write them back. Runs until cancelled."""
         pacer = Pacer(self._mirror.changes)
         while True:
             await pacer.pause(_TICK_S, is_quiet=self._mirror.is_following)
@@ -284,37 +315,44 @@ class PeerSync:
         return None if peer is None else partial(self._forward, peer)
 
     def _relay_peer(self) -> MirrorPeer | None:
-        own = self._mirror.position
+        """Return the most advanced online peer that follows the same etcd as the local mirror, or None."""
+        local = self._mirror.position
+        if not local.revision:
+            return None
         positions = {peer: Position.of(peer.control_position) for peer in self._peers}
         usable = [
             peer
             for peer, position in positions.items()
             if self._is_online(peer)
             and position.link == Link.FOLLOWING
-            and position.generation == own.generation
-            and position.revision
-            and own.revision
+            and position.generation == local.generation
+            and position.revision != 0
         ]
-        return max(usable, key=positions.__getitem__, default=None)
+        return max(usable, key=lambda peer: positions[peer], default=None)
 
     async def _forward(self, peer: MirrorPeer, call: EtcdCall) -> Item | None:
+        """Run a call on etcd through a peer. After a write, fetch the changes from that peer, so that the mirror has it."""
         try:
             item = await FORWARD.call(peer, (self._mirror.cursor(), call), framed_bytes_max=0)
         except Unavailable as error:
-            if "component" in error.detail:
+            if (
+                "component" in error.detail
+            ):  # The peer has already explained the error for a client.
                 raise
             raise public_error(ETCD_UNREACHABLE) from error
         if call.operation == "get":
             return item
-        # A task of its own, because cancelling the request must not interrupt a write to the mirror.
-        fetch = None if self._group is None else self._group.create_task(self._fetch(peer))
-        if fetch is not None:
-            await asyncio.wait([fetch])
-        if fetch is None or fetch.cancelled() or not fetch.result():
+        if self._group is None:
+            raise public_error(ETCD_UNREACHABLE)
+        # The fetch is a task of its own, because cancelling the request must not interrupt a write to the mirror.
+        fetch = self._group.create_task(self._fetch(peer))
+        await asyncio.wait([fetch])
+        if fetch.cancelled() or not fetch.result():
             raise public_error(ETCD_UNREACHABLE)
         return item
 
     async def _execute(self, request: tuple[Cursor, EtcdCall]) -> Item | None:
+        """Run a call that a peer has forwarded. Its revisions are valid here only if both mirrors have the same history."""
         cursor, call = request
         if not self._mirror.shares_history(cursor):
             raise Unavailable("the two mirrors have different histories")

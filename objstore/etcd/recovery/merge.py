@@ -41,6 +41,7 @@ _ASSIGNMENTS: Final[RecordCodec[tuple[LeaderAssignment, ...]]] = RecordCodec(
 )
 _BUCKET: Final = RecordCodec(BucketRecord, version=1)
 _NAME_CHARS_KEPT: Final = 45
+"""With the suffix of 18 characters, a renamed bucket stays within the 63 that S3 allows."""
 
 
 class Merge(NamedTuple):
@@ -55,20 +56,26 @@ def merge(mirror: ControlDump, etcd: ControlDump, fork: Fork, keep: Side | None 
     """Return the writes that give etcd the changes of the mirror. `keep` decides all conflicts."""
     result = Merge({}, [])
     for key in sorted(mirror.items.keys() | etcd.items.keys()):
-        ours, theirs = _value(mirror, key), _value(etcd, key)
-        if ours == theirs or key.startswith(STAMPS):
+        in_mirror = _value(mirror, key)
+        in_etcd = _value(etcd, key)
+        if in_mirror == in_etcd or key.startswith(STAMPS):
             continue
-        if not _has_changed(mirror, fork.mirror, key, is_old=_is_old(etcd, fork.etcd, key)):
+        if not _has_changed(
+            mirror, fork.mirror, key, existed_at_fork=_predates_fork(etcd, fork.etcd, key)
+        ):
             continue
-        if not _has_changed(etcd, fork.etcd, key, is_old=_is_old(mirror, fork.etcd, key)):
-            result.writes[key] = ours
-        elif ours is None or theirs is None or not key.startswith(_DECIDED_BY_OPERATOR):
-            if (value := _combined(key, ours, theirs)) != theirs:
+        if not _has_changed(
+            etcd, fork.etcd, key, existed_at_fork=_predates_fork(mirror, fork.etcd, key)
+        ):
+            result.writes[key] = in_mirror
+        elif in_mirror is None or in_etcd is None or not key.startswith(_DECIDED_BY_OPERATOR):
+            value = _combined(key, in_mirror, in_etcd)
+            if value != in_etcd:
                 result.writes[key] = value
         elif keep is None:
             result.conflicts.append(key)
         else:
-            result.writes.update(_decided(key, ours, theirs, keep))
+            result.writes.update(_decided(key, in_mirror, in_etcd, keep))
     if result.conflicts:
         result.writes.pop(COORDINATOR_KEY, None)  # Every further attempt would force an election.
     return result
@@ -79,41 +86,50 @@ def _value(state: ControlDump, key: str) -> bytes | None:
     return None if item is None else item.value
 
 
-def _is_old(state: ControlDump, fork: int, key: str) -> bool:
+def _predates_fork(state: ControlDump, fork: int, key: str) -> bool:
+    """Return whether an item exists and was last written at or before the revision `fork`."""
     item = state.items.get(key)
     return item is not None and item.revision <= fork
 
 
-def _has_changed(state: ControlDump, fork: int, key: str, *, is_old: bool) -> bool:
-    """`is_old` says that the other side has a version from before the fork, so a missing item was deleted."""
+def _has_changed(state: ControlDump, fork: int, key: str, *, existed_at_fork: bool) -> bool:
+    """Return whether one side has written or deleted an item after the revision `fork`.
+
+    `existed_at_fork` says that the other side has a version from before the fork, so a missing item was deleted.
+    """
     item = state.items.get(key)
     if item is not None:
         return item.revision > fork
-    return is_old or state.deleted_at(key) > fork
+    return existed_at_fork or state.deleted_at(key) > fork
 
 
-def _combined(key: str, ours: bytes | None, theirs: bytes | None) -> bytes | None:
+def _combined(key: str, in_mirror: bytes | None, in_etcd: bytes | None) -> bytes | None:
+    """Return the merged value of an item that both sides have changed, by the table above. None means deleted."""
     if key == COORDINATOR_KEY or key.startswith(IAM):
         return None
-    if ours is None or theirs is None:
-        return ours if theirs is None else theirs
+    if in_mirror is None or in_etcd is None:
+        return in_mirror if in_etcd is None else in_etcd
     if key == LEVEL_KEY:
-        return max(ours, theirs, key=int)
+        return max(in_mirror, in_etcd, key=int)
     if key == LEADERS_KEY:
-        pairs = zip(decode_assignments(ours), decode_assignments(theirs), strict=True)
+        pairs = zip(decode_assignments(in_mirror), decode_assignments(in_etcd), strict=True)
         return _ASSIGNMENTS.encode(tuple(_later_assignment(*pair) for pair in pairs))
-    return theirs
+    return in_etcd
 
 
-def _later_assignment(ours: LeaderAssignment, theirs: LeaderAssignment) -> LeaderAssignment:
-    if ours.epoch == theirs.epoch and ours != theirs:
-        return LeaderAssignment(Epoch(theirs.epoch + 1), theirs.leader)
-    return ours if ours.epoch > theirs.epoch else theirs
+def _later_assignment(in_mirror: LeaderAssignment, in_etcd: LeaderAssignment) -> LeaderAssignment:
+    """Return the assignment with the higher epoch. If both sides have issued the same epoch differently, return a new one."""
+    if in_mirror.epoch == in_etcd.epoch and in_mirror != in_etcd:
+        return LeaderAssignment(Epoch(in_etcd.epoch + 1), in_etcd.leader)
+    return in_mirror if in_mirror.epoch > in_etcd.epoch else in_etcd
 
 
-def _decided(key: str, ours: bytes, theirs: bytes, keep: Side) -> dict[str, bytes]:
-    """If two different buckets have one name, the other one is kept under a new name."""
-    kept, other = (ours, theirs) if keep == "mirror" else (theirs, ours)
+def _decided(key: str, in_mirror: bytes, in_etcd: bytes, keep: Side) -> dict[str, bytes]:
+    """Return the writes that resolve a conflict for the side `keep`.
+
+    If two different buckets have one name, the bucket of the other side is kept under a new name.
+    """
+    kept, other = (in_mirror, in_etcd) if keep == "mirror" else (in_etcd, in_mirror)
     writes = {}
     if key.startswith(BUCKETS):
         bucket = _BUCKET.decode(other)
@@ -121,4 +137,6 @@ def _decided(key: str, ours: bytes, theirs: bytes, keep: Side) -> dict[str, byte
             stem = bucket.name[:_NAME_CHARS_KEPT].rstrip(".-")
             name = BucketName(f"{stem}-conflict-{bucket.bucket_id.hex()[-8:]}")
             writes[BUCKETS + name] = _BUCKET.encode(msgspec.structs.replace(bucket, name=name))
-    return writes | ({key: kept} if keep == "mirror" else {})
+    if keep == "mirror":
+        writes[key] = kept
+    return writes

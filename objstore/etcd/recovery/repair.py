@@ -32,9 +32,11 @@ from objstore.service.registry import BUCKETS
 __all__ = ["RESOLVE", "ControlRepair", "Resolution"]
 
 _NOTICE_S: Final = 3600.0
+"""How long the status shows that a repair has happened."""
 _CURRENT_S: Final = 8.0
 """Attempts repeat every few seconds while a conflict exists. An older result belongs to a node that has left."""
 _LOGGED_MAX: Final = 200
+"""The most keys in each list of a log line."""
 _CONFLICT_NOTICE: Final = (
     "etcd was rolled back, and changes from before and after the rollback conflict ({count} in total): "
     "`objstore-node cluster resolve` lists them, and `cluster resolve --keep` resolves them"
@@ -85,6 +87,7 @@ class ControlRepair:
         return self._repairing.locked() or _now_s() - self._attempted_s < _CURRENT_S
 
     def notice(self) -> str:
+        """Return that a repair has conflicts or has happened recently, or an empty string."""
         if self.has_conflicts:
             return _CONFLICT_NOTICE.format(count=len(self._conflicts))
         is_recent = self._repaired_s is not None and _now_s() - self._repaired_s < _NOTICE_S
@@ -100,17 +103,22 @@ class ControlRepair:
                 raise
             finally:
                 self._attempted_s = _now_s()
-            self._blocked, self._conflicts = mirror if conflicts else None, conflicts
+            self._blocked = mirror if conflicts else None
+            self._conflicts = conflicts
             return not conflicts
 
     async def _resolve(self, keep: Side | None) -> Resolution:
+        """Return the conflicts of the blocked repair. If `keep` names a side, also finish the repair with its versions."""
         blocked = self._blocked
         if blocked is None or not self.has_conflicts:
             return Resolution([], is_resolved=False)
         conflicts = self._conflicts
-        return Resolution(conflicts, keep is not None and await self.repair(blocked, keep))
+        if keep is None:
+            return Resolution(conflicts, is_resolved=False)
+        return Resolution(conflicts, is_resolved=await self.repair(blocked, keep))
 
     async def _attempt(self, mirror: ControlDump, keep: Side | None) -> list[str]:
+        """Merge a mirror into etcd, and return the keys that conflict. The other changes are written in any case."""
         etcd = ControlDump.of(*await self._source.dump())
         if etcd.cluster != mirror.cluster or etcd.recoveries < mirror.recoveries:
             raise Unavailable("etcd does not hold the current data of this cluster")
@@ -128,8 +136,13 @@ class ControlRepair:
                 conflicts=_names(conflicts),
                 step=_CONFLICT_NOTICE.format(count=len(conflicts)) if conflicts else "none",
             )
+        all_writes = dict(writes)
+        if not conflicts:
+            all_writes[record] = (
+                value  # The repair record comes last, and marks the repair as complete.
+            )
         try:
-            await self._write(etcd, writes if conflicts else writes | {record: value}, record)
+            await self._write(etcd, all_writes, record)
         finally:
             buckets = (key for key in writes if key.startswith(BUCKETS))
             self.restored_buckets.update(key.removeprefix(BUCKETS) for key in buckets)
@@ -139,7 +152,12 @@ class ControlRepair:
         return conflicts
 
     async def _write(self, etcd: ControlDump, writes: dict[str, bytes | None], record: str) -> None:
-        session, sessions = os.urandom(8).hex(), dict(etcd.sessions)
+        """Apply `writes` in order, where None deletes an item. Raises `Unavailable` if another node interferes.
+
+        Each write requires that its item is unchanged since the dump `etcd`, and that the repair `record` does not exist yet.
+        """
+        session = os.urandom(8).hex()
+        sessions = dict(etcd.sessions)
         unfinished = Precondition(record, 0)
         for key, value in writes.items():
             item = etcd.items.get(key)
@@ -160,6 +178,7 @@ class ControlRepair:
 
 
 def _names(keys: Iterable[str], prefix: str = "") -> list[str]:
+    """Return the first keys under `prefix`, without that prefix, for a log line."""
     return [key.removeprefix(prefix) for key in keys if key.startswith(prefix)][:_LOGGED_MAX]
 
 

@@ -165,6 +165,7 @@ class GroupNode:
                 on_fatal=lambda _error: None,
             )
         )
+        control.find_relay = lambda: None
         self.control = control
         await stack.enter_async_context(_running(control.follow()))
         peers: Sequence[RemoteNode] = list(self.links.values())

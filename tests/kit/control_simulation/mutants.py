@@ -75,7 +75,10 @@ MUTANTS: Final = {
         seed=89,
     ),
     "change-does-not-wait-for-leases": Mutant(
-        _MIRROR + "serving_leases.ServingLeases.propagate", "end_s - self._now_s()", "0", seed=3
+        _MIRROR + "serving_leases.ServingLeases.propagate",
+        "max(ends_s, default=0) - self._now_s()",
+        "0",
+        seed=3,
     ),
     "fence-is-forgotten-at-a-restart": Mutant(
         _MIRROR + "location.ControlLocation.fence",

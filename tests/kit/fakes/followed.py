@@ -24,6 +24,7 @@ async def following(directory: Path, source: ControlSource) -> AsyncIterator[Etc
     async with EtcdMirror(
         directory / "control.sqlite", source, jitter=random.Random(1), on_fatal=failures.append
     ) as store:
+        store.find_relay = lambda: None
         task = asyncio.get_running_loop().create_task(store.follow())
         try:
             if await store.revision() == 0:

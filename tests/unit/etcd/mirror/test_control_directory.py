@@ -73,6 +73,7 @@ async def node_on(drives, etcd, member, cause="", *, is_starting=False):
     control = await asyncio.to_thread(
         EtcdMirror, mirror_file(drives[0]), etcd, jitter=random.Random(1), on_fatal=pytest.fail
     )
+    control.find_relay = lambda: None
     following = control_task(control.follow)
     location = ControlLocation(drives[0], drives[0], drives if is_starting else (), "own")
     async with (
@@ -303,7 +304,7 @@ def test_a_late_drive_neither_stops_the_placement_nor_counts_as_full(
             monkeypatch.setattr(home.control, "is_rebuilt_if_lost", lambda: True)
             set_timeouts(mirror_stall_s=0.1)
             monkeypatch.setattr(
-                placement, "_free", lambda at: (at != drives[0] or released.wait()) << 40
+                placement, "_free_bytes", lambda at: (at != drives[0] or released.wait()) << 40
             )
             try:
                 await home._place()
