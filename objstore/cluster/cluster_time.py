@@ -64,11 +64,13 @@ class CorrectedClock:
 
         It is updated when the nodes compare their clocks, so a jump of the system clock alone does not change it.
         """
-        self._publish: Callable[[int], None] = lambda _base_ms: None
+        self._publish: Callable[[int], None] | None = None
+        """Set by `publish_to`. None until then, and always on a node without worker processes."""
 
     def set_base(self, base_ms: int) -> None:
         self.base_ms = base_ms
-        self._publish(max(base_ms, 1))
+        if self._publish is not None:
+            self._publish(max(base_ms, 1))
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
         """Register a callback that passes the cluster time to worker processes.

@@ -73,6 +73,7 @@ from objstore.operating_system import machine
 from objstore.operating_system.hung_directories import attempt, guarded, hangs, responding
 from objstore.operating_system.machine import user_name
 from objstore.operating_system.machine.disks import disks_of
+from objstore.runtime.hooks import unset_hook
 from objstore.runtime.tasks import Changes, shielded
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import Drive, DriveIdentity
@@ -166,11 +167,13 @@ class DataDirectories:
         self.was_interrupted = plan.was_interrupted
         self.is_new = plan.is_bootstrap
         """Whether this is the first server start, which creates the object store."""
-        self.is_asleep: Callable[[], bool] = bool
-        """Returns whether housekeeping must leave the drives alone. See `objstore.drive_management.monitoring.sleep`."""
-        self.control_voters: Callable[[], Sequence[str]] = tuple
-        """Returns the drives that vote in the replicated control store of a standalone node."""
-        self.has_only_replica: Callable[[DriveId], bool] = lambda _drive: False
+        self.detect_sleep: Callable[[], bool] | None = None
+        """The source of `is_asleep`. It is None until a server's stores are open, and in a command: the drives are then awake."""
+        self.control_voters: Callable[[], Sequence[str]] | None = None
+        """Returns the drives that vote in a standalone node's replicated control store. None while no such store is open."""
+        self.has_only_replica: Callable[[DriveId], bool] = unset_hook(
+            "DataDirectories.has_only_replica"
+        )
         """Returns whether a drive has the only replica of some partition of a standalone node's replicated catalog."""
         self._plan = plan
         self._is_bootstrap = plan.is_bootstrap
@@ -218,6 +221,10 @@ class DataDirectories:
     def reserve_bytes(self) -> int | None:
         """The number of bytes to keep free on each drive; None to use the default from `objstore.storage.headroom`."""
         return self._settings.reserve_bytes
+
+    def is_asleep(self) -> bool:
+        """Return whether housekeeping must leave the drives alone. See `objstore.drive_management.monitoring.sleep`."""
+        return self.detect_sleep is not None and self.detect_sleep()
 
     # --- startup
 
@@ -376,7 +383,7 @@ class DataDirectories:
 
     def record_clean_shutdown(self) -> None:
         """Record a clean shutdown in each online data directory. The caller must not write to the drives afterwards."""
-        needed = [one for one in self.listed if self.control_voters() == (one.drive_id,)]
+        needed = [one for one in self.listed if self._is_only_control_voter(one.drive_id)]
         needed = needed if self.is_replicated else self.listed[:1]
         # Otherwise the only catalog would look older than the other drives.
         if self._has_run and all(map(self._mark_closed, needed)):
@@ -386,7 +393,10 @@ class DataDirectories:
 
     def is_irreplaceable(self, drive: DriveId) -> bool:
         """Return whether no other drive could refill the catalog or the control store of this one."""
-        return self.control_voters() == (drive,) or self.has_only_replica(drive)
+        return self._is_only_control_voter(drive) or self.has_only_replica(drive)
+
+    def _is_only_control_voter(self, drive: DriveId) -> bool:
+        return self.control_voters is not None and self.control_voters() == (drive,)
 
     def _mark_closed(self, data_dir: DataDirectory) -> bool:
         with suppress(OSError):

@@ -90,23 +90,26 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
 HEALTH: Final = Method[None, HealthReport]("cluster.health", 25.0)
 
 
-async def _nothing() -> None:
-    """Stand in for a check that only a cluster has."""
+async def _attempt_optional(
+    subject: str, check: _Check[T] | None, failed: list[Problem]
+) -> T | None:
+    """Run a check as `attempt` does. Return None if the store has no such check."""
+    return None if check is None else await attempt(subject, check, failed)
 
 
 @dataclass(frozen=True, kw_only=True)
 class HealthChecks:
-    """The sources of a report."""
+    """The sources of a report. A check is None if the store does not have it, and its part of the report then stays empty."""
 
     problems: Mapping[str, _Check[Sequence[Problem]]]
     """By the subject of the check."""
     fault_tolerance: _Check[FaultTolerance]
-    healing: _Check[HealingStatus | None] = _nothing
-    nodes: _Check[Sequence[NodeView] | None] = _nothing
-    safety: _Check[Redundancy | None] = _nothing
-    feature_level: _Check[LevelStatus | None] = _nothing
-    etcd_versions: _Check[Mapping[str, str] | None] = _nothing
-    backup: _Check[BackupStatus | None] = _nothing
+    healing: _Check[HealingStatus] | None = None
+    nodes: _Check[Sequence[NodeView]] | None = None
+    safety: _Check[Redundancy] | None = None
+    feature_level: _Check[LevelStatus] | None = None
+    etcd_versions: _Check[Mapping[str, str]] | None = None
+    backup: _Check[BackupStatus] | None = None
 
     async def report(self) -> HealthReport:
         """Run all checks. One that fails or takes too long becomes a problem."""
@@ -114,14 +117,14 @@ class HealthChecks:
         async with asyncio.TaskGroup() as group:
             start = group.create_task
             found = [start(attempt(name, one, failed)) for name, one in self.problems.items()]
-            safety = start(attempt("the effect of losing a node", self.safety, failed))
+            safety = start(_attempt_optional("the effect of losing a node", self.safety, failed))
             tolerance = start(attempt("the fault tolerance", self.fault_tolerance, failed))
-            level = start(attempt("the feature level", self.feature_level, failed))
-            versions = start(attempt("the versions of etcd", self.etcd_versions, failed))
-            backup = start(attempt("the last backup", self.backup, failed))
+            level = start(_attempt_optional("the feature level", self.feature_level, failed))
+            versions = start(_attempt_optional("the versions of etcd", self.etcd_versions, failed))
+            backup = start(_attempt_optional("the last backup", self.backup, failed))
         # This comes later, so that it counts the losses of every rebuild that `safety` shows as finished.
-        healing = await attempt("the unrecoverable objects", self.healing, failed)
-        nodes = await attempt("the nodes", self.nodes, failed)
+        healing = await _attempt_optional("the unrecoverable objects", self.healing, failed)
+        nodes = await _attempt_optional("the nodes", self.nodes, failed)
         report = HealthReport(
             nodes=nodes or (),
             problems=[*(one for task in found for one in task.result() or ()), *failed],

@@ -74,7 +74,7 @@ class JobActivity:
     """Collects job status from this node and its peers."""
 
     def __init__(
-        self, runner: JobRunner, peers: Sequence[RemoteNode], unaligned: Callable[[], int] = int
+        self, runner: JobRunner, peers: Sequence[RemoteNode], unaligned: Callable[[], int]
     ) -> None:
         """`unaligned` counts this node's catalog partitions whose replicas have to move. No job does that work."""
         self._unaligned = unaligned

@@ -61,9 +61,10 @@ class Contention:
     def __init__(
         self,
         scheduler: _Counters,
-        workers: Callable[[], Iterable[Client]] = tuple,
+        workers: Callable[[], Iterable[Client]] | None = None,
         peers: Sequence[RemoteNode] = (),
     ) -> None:
+        """`workers` returns the worker processes that serve requests. It is None on a node that runs as one process."""
         self._scheduler = scheduler
         self._workers = workers
         self._peers = peers
@@ -78,7 +79,8 @@ class Contention:
         return any(await gather([self._is_local(), *remote]))
 
     async def _is_local(self, _request: None = None) -> bool:
-        responses, errors = await LOAD.broadcast(self._workers(), None)
+        workers = () if self._workers is None else self._workers()
+        responses, errors = await LOAD.broadcast(workers, None)
         loads: dict[Client | None, Load] = {None: Load.of(self._scheduler)}
         loads.update(responses.items())
         samples, now_s = self._samples, monotonic()

@@ -14,6 +14,7 @@ from objstore.jobs.heal_progress import HealProgress
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId
 from objstore.observability.metrics import Gauge
+from objstore.runtime.hooks import unset_hook
 from objstore.runtime.tasks import until_tick
 
 __all__ = ["COUNTED_MAX", "NO_BUCKET", "Job", "JobState", "JobStatus", "Pause", "Scope"]
@@ -85,7 +86,8 @@ class Job(ABC):
     """If set, the runner does not call `work` while it returns True."""
     is_housekeeping = False
     """If set, the runner does not call `work` while the drives sleep."""
-    are_drives_asleep: Callable[[], bool] = bool
+    are_drives_asleep: Callable[[], bool] = unset_hook("Job.are_drives_asleep")
+    """Returns whether the job must leave the drives alone. `JobRunner` attaches it when it receives the job."""
     is_continuous = False  # True if a run may never end, so that its duration means nothing.
     subject = ""
     """Set for a command on a stopped store: a job with several tasks works only on this one."""

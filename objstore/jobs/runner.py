@@ -32,12 +32,18 @@ class JobRunner:
     """The registry of jobs. A failing job never stops the node: it is logged, counted and retried."""
 
     def __init__(
-        self, jobs: Sequence[Job], is_coordinator: Callable[[], bool] | None = None
+        self,
+        jobs: Sequence[Job],
+        is_coordinator: Callable[[], bool] | None = None,
+        *,
+        are_drives_asleep: Callable[[], bool],
     ) -> None:
-        """`is_coordinator` is None on a standalone node."""
+        """Register the jobs, and attach `are_drives_asleep` to each. `is_coordinator` is None on a standalone node."""
         if len({job.name for job in jobs}) != len(jobs):
             raise ValueError("two jobs have the same name")
         self.jobs = tuple(jobs)
+        for job in jobs:
+            job.are_drives_asleep = are_drives_asleep
         self._is_coordinator = is_coordinator
         self._active: set[str] = set()
         self._error_counts: Counter[str] = Counter()

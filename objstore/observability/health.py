@@ -71,7 +71,7 @@ class Readiness:
         del self._checks[name]
 
     def add_notice(
-        self, name: str, notice: Callable[[], str], *, is_remote: Callable[[], bool] = bool
+        self, name: str, notice: Callable[[], str], *, is_remote: Callable[[], bool] = lambda: False
     ) -> None:
         """Add a quick call that returns a warning which does not affect readiness, or an empty text.
 

@@ -111,7 +111,8 @@ class Metrics:
         self._gauges: dict[str, Gauge] = {}
         self._counters: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self._counter_help: dict[str, tuple[str, str]] = {}
-        self._stores: Callable[[], Iterable[CatalogStats]] = tuple
+        self._stores: Callable[[], Iterable[CatalogStats]] | None = None
+        """Set by `count_stores`. None until the catalog is open, and always in a worker: there are then no writers to count."""
         self._writers: dict[int, CatalogStats] = {}
         self._workers: dict[str, ProcessCounts] = {}
         self.audit = AuditCounts()
@@ -157,7 +158,8 @@ class Metrics:
 
     def _counted(self) -> list[HistogramCounts]:
         """Return the histograms, including the counts of all catalog writers, open or closed."""
-        self._writers.update((id(stats), stats) for stats in self._stores())
+        if self._stores is not None:
+            self._writers.update((id(stats), stats) for stats in self._stores())
         sums = [Histogram(own.bounds) for _, _, own in self._histograms()]
         for total, (_, _, own) in zip(sums, self._histograms(), strict=True):
             total.add(own.frozen())

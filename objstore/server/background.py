@@ -106,13 +106,15 @@ async def build_background(  # noqa: PLR0913 - the parts that earlier steps of t
     # The health monitor is a job, and it also reports on all jobs. It therefore gets `activity` only when it runs.
     health = HealthMonitor(backend, process.readiness, scrub, jobs, activity=lambda: activity)
     is_coordinator = None if backend.peers is None else backend.is_coordinator
-    runner = JobRunner([*jobs, health], is_coordinator)
+    runner = JobRunner(
+        [*jobs, health], is_coordinator, are_drives_asleep=backend.directories.is_asleep
+    )
     process.metrics.add(*_process_gauges(workers), *runner.gauges())
     activity = _job_activity(runner, backend)
     return Background(runner, activity, health, history, clock_guard, scrub, pauses)
 
 
-async def start_jobs(process: Process, backend: Backend, background: Background) -> None:
+async def start_jobs(process: Process, background: Background) -> None:
     """Run the jobs until the node closes. A command on a stopped store only runs the jobs that collect its status, once."""
     runner = background.runner
     if process.mode is not Mode.SERVER:
@@ -121,8 +123,6 @@ async def start_jobs(process: Process, backend: Backend, background: Background)
                 await job.work()
         await background.scrub.refresh()
         return
-    for job in runner.jobs:
-        job.are_drives_asleep = backend.directories.is_asleep
     await process.start(runner.run)
     # Until here, a failed loop ends the process, because the start might wait for that loop forever.
     process.readiness.tasks.restarts_max = inf

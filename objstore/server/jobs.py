@@ -322,7 +322,7 @@ def open_scrub(
     peers, host = backend.peers, backend.replica_host()
     contention = Contention(
         path.gateway.scheduler,
-        tuple if workers is None else workers.serving,
+        None if workers is None else workers.serving,
         () if peers is None else peers.others,
     )
     scrub = Scrub(

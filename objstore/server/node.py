@@ -155,7 +155,7 @@ async def open_node(
         setup_notices = await _apply_setup(process, backend, path, setup, started_at)
 
         # 7. Start the jobs, and report that the node is ready.
-        await start_jobs(process, backend, jobs)
+        await start_jobs(process, jobs)
         app = path.gateway.application(backend.settings, endpoints)
         console.make = partial(_make_console, backend, path, app, jobs, load)
         process.readiness.become_ready(is_serving=mode is Mode.SERVER)
@@ -241,7 +241,7 @@ async def _open_stores(process: Process, settings: Settings) -> Backend:
     sleep = DriveSleep(
         directories.drives, backend.catalog_writers, is_enabled=settings.storage.drive_sleep
     )
-    directories.is_asleep = sleep.is_asleep
+    directories.detect_sleep = sleep.is_asleep
     judge = DriveJudge(directories.drives, backend.cluster_drives(), backend.replica_host(), sleep)
     await process.start(judge.run)
     return backend

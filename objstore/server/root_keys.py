@@ -84,10 +84,6 @@ class KeyDirectories(NamedTuple):
     is_read_only: bool = False
 
 
-async def _ignore_change(_keys: RootKeys, _stored: KeyPair) -> None:
-    pass
-
-
 class RootKeyManager:
     """`stored` is the pair that belongs into the files. It is None if the store has only ever had keys from the settings."""
 
@@ -107,7 +103,8 @@ class RootKeyManager:
         self._rotation: Rotation | None = None
         self._copies: Sequence[KeyCopy] = ()
         self._peers: Peers | None = None
-        self._on_change: Callable[[RootKeys, KeyPair], Awaitable[None]] = _ignore_change
+        self._on_change: Callable[[RootKeys, KeyPair], Awaitable[None]] | None = None
+        """Set by `join`. It is None on a standalone node, where a rotation has to update only the key files."""
         self._read_lock = asyncio.Lock()
         self._file_lock = threading.Lock()
 
@@ -180,6 +177,10 @@ class RootKeyManager:
         remote = {peer.address: keys for peer, keys in others.responses.items()}
         return {self._peers.address: local} | remote
 
+    async def _report_change(self, keys: RootKeys, stored: KeyPair) -> None:
+        if self._on_change is not None:
+            await self._on_change(keys, stored)
+
     async def _refresh(self, _request: None) -> NodeKeys:
         async with self._read_lock:  # A slow read must not undo a later one.
             rotation = await read_rotation(self._control, self.keys.store_key)
@@ -187,7 +188,7 @@ class RootKeyManager:
             self._adopt(rotation)
         if rotation is not None and is_new:
             await asyncio.gather(
-                self._on_change(self.keys, rotation.pair),
+                self._report_change(self.keys, rotation.pair),
                 asyncio.to_thread(self._update_files, (), force=True),
             )
         elif not self._directories.are_asleep():

@@ -376,7 +376,10 @@ def _new_readiness(process_count: ProcessCount) -> Readiness:
 def _startup_gate(settings: Settings, readiness: Readiness, metrics: Metrics) -> StartupGate:
     """Return the application that serves the S3 port until the node is open. It has no facts about the cluster yet."""
     health_pages = health_app(
-        readiness=readiness, metrics=metrics, clock=SystemClock(), cluster=dict
+        readiness=readiness,
+        metrics=metrics,
+        clock=SystemClock(),
+        cluster=lambda: {},  # noqa: PIE807 - `dict` would read as a type
     )
     return StartupGate(
         health_pages,

@@ -268,8 +268,8 @@ class Call(msgspec.Struct, frozen=True):
     """Whether the call may change the catalog object of an Iceberg warehouse."""
     restores: SourceAddress | None = None
     """The version of the same key whose bytes the call writes again. Quotas count the two together."""
-    report_entry: Callable[[ObjstoreError], None] = lambda _error: None
-    """Logs the error of one entry of a batch, whose request succeeds."""
+    report_entry: Callable[[ObjstoreError], None] | None = None
+    """Logs the error of one entry of a batch, whose request succeeds. None unless the call comes from an S3 request."""
 
     def actor(self, *, is_logged: bool = False) -> Actor | None:
         """Return the author of a command that is about to be submitted, or None if the bucket does not record it."""

@@ -89,9 +89,9 @@ class BucketRegistry:
         control: ControlStore,
         catalog: Catalog,
         ids: Ids,
-        on_load: Callable[[str, BucketRecord], None] = lambda *_: None,
+        on_load: Callable[[str, BucketRecord], None] | None = None,
     ) -> None:
-        """`on_load` gets each record that `find` reads from the control store."""
+        """`on_load`, unless it is None, gets each record that `find` reads from the control store."""
         self._control = control
         self._catalog = catalog
         self._ids = ids
@@ -110,7 +110,8 @@ class BucketRegistry:
         record = records.get(name)
         if record is None and (item := await self._control.get(BUCKETS + name)) is not None:
             record = records[name] = _CODEC.decode(item.value)
-            self._on_load(name, record)
+            if self._on_load is not None:
+                self._on_load(name, record)
         return record
 
     async def find_by_id(self, bucket_id: BucketId) -> BucketRecord | None:

@@ -108,7 +108,11 @@ class PosixDrive:
         self._clock = clock
         self._claim = claim or ExitStack()
         """Holds the lock and the heartbeat, if this process has them."""
-        self.on_failure: Callable[[], None] = lambda: None
+        self.on_failure: Callable[[], None] | None = None
+        """Called after each operation on a drive that has failed, so that a worker can tell the main process.
+
+        It is None in the main process, whose drive monitor finds the failure itself.
+        """
         self._threads = Threads(threads, f"drive-{identity.drive_id}")
         self._threads_count = threads
         self._status_thread = Threads(1, f"status-{identity.drive_id}")
@@ -387,7 +391,7 @@ class PosixDrive:
         flow, size_bytes = self._waiting.pop(call)
         flow.end(monotonic(), size_bytes)
         self._intervals.pop(call, None)
-        if self._shards.failure:
+        if self._shards.failure and self.on_failure is not None:
             self.on_failure()
 
     def _schedule_maintenance(self) -> None:

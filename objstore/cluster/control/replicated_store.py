@@ -62,7 +62,8 @@ class ReplicatedControlStore:
         self._writing = asyncio.Lock()
         self._changed = asyncio.Event()
         self._failure: Exception | None = None
-        self._publish: Callable[[int], None] = lambda _generation: None
+        self._publish: Callable[[int], None] | None = None
+        """Set by `publish_to`. None until then, and always on a node without worker processes."""
         self._needs_new_term = False
         """Whether a rejected write may survive on some replicas. If so, the next write first increments the term (as in Raft)."""
         self._avoided: Collection[str] = ()
@@ -329,7 +330,8 @@ class ReplicatedControlStore:
         if not self._is_quorum(stored):
             self._fail(QuorumNotReached("too few control store replicas accepted the change"))
         self._state.apply(change)
-        self._publish(change.revision)
+        if self._publish is not None:
+            self._publish(change.revision)
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
         return change.revision

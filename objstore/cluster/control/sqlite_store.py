@@ -38,9 +38,13 @@ class SqliteControlStore:
     def open(
         cls, path: Path, *, on_fatal: Callable[[Exception], None] | None = None
     ) -> SqliteControlStore:
-        return cls(path, on_fatal=on_fatal or _ignore)
+        return cls(path, on_fatal=on_fatal)
 
-    def __init__(self, path: Path, *, on_fatal: Callable[[Exception], None]) -> None:
+    def __init__(self, path: Path, *, on_fatal: Callable[[Exception], None] | None) -> None:
+        """Open the file. `on_fatal` is called once if a write fails with an unknown outcome.
+
+        With None, only the callers learn of the failure: that write and all later calls raise an error.
+        """
         self._drive = str(path.parent)
         self._on_fatal = on_fatal
         self._failure: Exception | None = None
@@ -50,7 +54,8 @@ class SqliteControlStore:
         self._changed = asyncio.Event()
         self._writes_started = 0
         self._writes_finished = 0
-        self._publish: Callable[[int], None] = _ignore
+        self._publish: Callable[[int], None] | None = None
+        """Set by `publish_to`. None until then, and always on a node without worker processes."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -129,7 +134,7 @@ class SqliteControlStore:
 
         self._check_service()
         self._writes_started += 1
-        self._publish(self.generation)
+        self._publish_generation()
         future = asyncio.get_running_loop().run_in_executor(self._thread, self._transact, change)
         # A callback, so that watches also wake if the caller is cancelled.
         future.add_done_callback(self._wake)
@@ -149,13 +154,15 @@ class SqliteControlStore:
 
     def _wake(self, future: asyncio.Future[int | None]) -> None:
         self._writes_finished += 1
-        self._publish(self.generation)
+        self._publish_generation()
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
         if not future.cancelled() and future.exception() is not None and self._failure is not None:
-            on_fatal, self._on_fatal = self._on_fatal, _ignore
-            on_fatal(self._failure)
+            on_fatal = self._on_fatal
+            self._on_fatal = None  # Only the first failure is reported.
+            if on_fatal is not None:
+                on_fatal(self._failure)
 
-
-def _ignore(_value: object) -> None:
-    pass
+    def _publish_generation(self) -> None:
+        if self._publish is not None:
+            self._publish(self.generation)

@@ -66,7 +66,7 @@ class BulkPool:
         take: Allocator = fresh_buffer,
         *,
         retry_timeout_s: float = RETRY_TIMEOUT_S,
-        expected: Callable[[], str] = str,
+        expected: Callable[[], str] = lambda: "",
     ) -> None:
         """The callback `expected` returns the ID of the node that must be at `address`, or an empty string to accept any node."""
         self._address = address

@@ -47,8 +47,11 @@ class LivenessMonitor:
         self.reported: dict[NodeId, Health] = {}
         """In a worker: the verdicts of the main process. Each counts until this process hears from that node."""
         self._resting: set[NodeId] = set()
-        self.on_change: Callable[[Transition], None] = lambda _transition: None
-        """Called for every change in a peer's health."""
+        self.on_change: Callable[[Transition], None] | None = None
+        """Called for every change in a peer's health.
+
+        It is None while a node joins its cluster, and in a command. A change is then only logged and announced through `changes`.
+        """
 
     def add(self, node: NodeId) -> None:
         if self._detector.health(node) is Health.OUT:
@@ -117,7 +120,8 @@ class LivenessMonitor:
             silence_ms=transition.silence_ms,
         )
         self.changes.notify()
-        self.on_change(transition)
+        if self.on_change is not None:
+            self.on_change(transition)
 
     def _now(self) -> Instant:
         return Instant(int(self._clock.monotonic_s() * 1000))

@@ -45,7 +45,7 @@ class LocalNode:
     credentials: Sequence[Credentials]
     about: Handshake
     clock: Clock
-    route: Route = str
+    route: Route = lambda address: address
 
     numbers: Iterator[int] = field(default_factory=lambda: count(1))
     expelled: set[str] = field(default_factory=set)

@@ -47,9 +47,12 @@ class Peers:
         take: Allocator = fresh_buffer,
         roster: Roster | None = None,
         *,
-        drives_digest: Callable[[], int] = int,
+        drives_digest: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`take` allocates buffers for large payloads. `roster` lists the cluster's nodes, by default those in `--join`."""
+        """`take` allocates buffers for large payloads. `roster` lists the cluster's nodes, by default those in `--join`.
+
+        Heartbeat responses include the result of `drives_digest`. The default suits a process that publishes no drives.
+        """
         about = local.about
         self.local = local
         self.roster = roster or Roster(
@@ -70,13 +73,16 @@ class Peers:
         """The peer addresses of all nodes, including this one. A membership change replaces the list instead of modifying it."""
         self.surveyed: Mapping[str, str] = {}
         """The peer address of each node that responded when the `--join` addresses were last queried, by node ID."""
-        self.control_position: Callable[[], tuple[int, ...]] = tuple
-        """A callback that returns how up to date this node's local copy of etcd is. Heartbeat responses include the result."""
+        self.control_position: Callable[[], tuple[int, ...]] | None = None
+        """A callback that returns how up to date this node's local copy of etcd is. Heartbeat responses include the result.
+
+        It is None until that copy is open, and always in a worker or a command. The responses then have an empty position.
+        """
         self._drives_digest = drives_digest
         self.expelled = local.expelled
         """The IDs of the nodes that `cluster recover` declared permanently lost. If one sends a request, it is disconnected."""
-        self.callers: Callable[[], Sequence[Handshake]] = tuple
-        """A callback that returns the handshakes of the nodes that have an RPC connection to this node."""
+        self._listener: PeerListener | None = None
+        """None until the context is entered."""
         self.payload_budget = PayloadBudget()
         self._allocate = take
         self._listening = listening
@@ -96,12 +102,16 @@ class Peers:
         listener = PeerListener(
             self._listening, self.local, self.router, service.take, self._on_incoming
         )
-        self.callers = listener.callers
+        self._listener = listener
         await self._stack.enter_async_context(self._tasks.add(listener.run, self.watch.run))
         return self
 
     async def __aexit__(self, *exception: object) -> None:
         await self._stack.__aexit__(*exception)  # type: ignore[arg-type]  # passed on unchanged
+
+    def callers(self) -> Sequence[Handshake]:
+        """Return the handshakes of the nodes that have an RPC connection to this node."""
+        return () if self._listener is None else self._listener.callers()
 
     def refresh(self, cluster: str = "") -> None:
         """Connect to nodes that were added to `roster`, and disconnect those that were removed.
@@ -175,7 +185,8 @@ class Peers:
                 peer.on_incoming()
 
     def _beat(self, _request: None) -> Beat:
-        return Beat(self.local.clock.now(), self.control_position(), self._drives_digest())
+        position = () if self.control_position is None else self.control_position()
+        return Beat(self.local.clock.now(), position, self._drives_digest())
 
     async def _report(self, _request: None) -> DiscoveryReport:
         return self.roster.report(self.addresses)

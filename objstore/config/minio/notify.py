@@ -27,7 +27,7 @@ class TargetSettings(NamedTuple):
 
     text: Callable[[str], str]
     """Returns a value, or an empty string."""
-    name: Callable[[str], str] = str
+    name: Callable[[str], str] = lambda key: key
     """Returns what the user calls a key."""
 
     def required(self, key: str) -> str:

@@ -166,7 +166,8 @@ class SpaceMeter(Job):
         asked_s = monotonic()
         with suppress(TimeoutError):
             async with asyncio.timeout(_WAIT_S):
-                while self._is_small and not self.are_drives_asleep():
+                # Another node can call this during the start, before `are_drives_asleep` is attached.
+                while self._is_small and not self._directories.is_asleep():
                     if await self._advance() and self._started_s >= asked_s:
                         break
         drives = self._inventory.counted(is_local=True)

@@ -111,10 +111,11 @@ class Places(Struct, frozen=True):
     drives: Drives
     homes: ShardLocations
     control: ControlStore
-    directories: Callable[[], Sequence[Path]] = tuple
+    directories: Callable[[], Sequence[Path]] = lambda: ()
     """Returns the data directories of this node that are in service."""
-    ring_slots: Callable[[], Iterable[DriveId]] = tuple
-    abandoned: Callable[[], Collection[DriveId]] = tuple
+    ring_slots: Callable[[], Iterable[DriveId]] = lambda: ()
+    """Returns the drives of the current data ring."""
+    abandoned: Callable[[], Collection[DriveId]] = lambda: ()
     """Returns the offline drives whose data was rebuilt elsewhere."""
 
     def all_drives(self) -> dict[DriveId, Drive]:

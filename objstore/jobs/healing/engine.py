@@ -75,10 +75,11 @@ LossReport = Callable[[PartitionId, Reference, str], Awaitable[bool]]
 class HealingNodes:
     """The nodes that heal. The default is a standalone node without clients."""
 
-    throttle: HealThrottle = field(default_factory=HealThrottle)
+    throttle: HealThrottle = field(default_factory=HealThrottle.at_full_speed)
     node_of: Callable[[DriveId], RemoteNode | None] | None = None
     """Returns the remote node that serves a drive."""
-    scratch: ScratchDrives = tuple
+    scratch: ScratchDrives = lambda: ()
+    """Returns the local drives that may hold the temporary files of a plan."""
 
 
 class HealingJob(Job):

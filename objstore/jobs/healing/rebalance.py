@@ -147,8 +147,8 @@ class Rebalancer(HealingJob):
         on_loss: LossReport | None = None,
         nodes: HealingNodes | None = None,
         pause: Pause | None = None,
-        directory_of: Callable[[DriveId], str] = str,
-        failed_drives: Callable[[], Sequence[str]] = tuple,
+        directory_of: Callable[[DriveId], str] = lambda slot: slot,
+        failed_drives: Callable[[], Sequence[str]] = lambda: (),
     ) -> None:
         """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed.
 

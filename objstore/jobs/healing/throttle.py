@@ -12,6 +12,7 @@ from typing import Final
 
 from objstore.jobs.job import Pause
 from objstore.model.errors import ObjstoreError
+from objstore.runtime.hooks import unset_hook
 
 __all__ = ["THROTTLE_DEFAULT", "HealThrottle", "duty_percent"]
 
@@ -36,13 +37,24 @@ class HealThrottle:
     """Pauses the healing jobs of a node between their steps."""
 
     def __init__(self) -> None:
-        self.read: Callable[[], Awaitable[tuple[int, bool]]] | None = None
-        """Returns the operator's throttle, and whether there is contention. Without it, healing runs at full speed."""
+        self.read: Callable[[], Awaitable[tuple[int, bool]]] = unset_hook("HealThrottle.read")
+        """Returns the operator's throttle, and whether there is contention. The node attaches it when it builds its jobs."""
         self._throttle, self._is_busy = THROTTLE_DEFAULT, False
         self._read_at_s = 0.0
 
+    @classmethod
+    def at_full_speed(cls) -> HealThrottle:
+        """Return a throttle that never slows a job down, for a store without clients."""
+
+        async def read() -> tuple[int, bool]:
+            return THROTTLE_DEFAULT, False
+
+        throttle = cls()
+        throttle.read = read
+        return throttle
+
     async def is_busy(self) -> bool:
-        if self.read is not None and monotonic() >= self._read_at_s:
+        if monotonic() >= self._read_at_s:
             with suppress(ObjstoreError):
                 self._throttle, self._is_busy = await self.read()
             self._read_at_s = monotonic() + _POLL_S / 2

@@ -60,7 +60,7 @@ class ClockGuard(Job):
         control: ControlStore,
         node_id: NodeId | None,
         peers: Sequence[RemoteNode] = (),
-        correction_ms: Callable[[], int] = int,
+        correction_ms: Callable[[], int] = lambda: 0,
     ) -> None:
         """`node_id` is None on a gateway, which saves nothing and starts from the time of its peers."""
         super().__init__()

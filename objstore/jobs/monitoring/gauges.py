@@ -68,11 +68,14 @@ class DriveGauges(Job):
         self,
         local: Mapping[DriveId, Drive],
         all_drives: Mapping[DriveId, Drive] | None = None,
-        on_remote_low: Callable[[frozenset[DriveId]], None] = lambda _drives: None,
+        on_remote_low: Callable[[frozenset[DriveId]], None] | None = None,
         shown: Callable[[], Iterable[DriveId]] | None = None,
         usages: dict[DriveId, DriveUsage] | None = None,
     ) -> None:
-        """`on_remote_low` gets the IDs of the remote drives that are down to their free-space reserve, after each run."""
+        """`on_remote_low` gets the IDs of the remote drives that are down to their free-space reserve, after each run.
+
+        If it is None, those drives are not reported.
+        """
         super().__init__()
         self._drives = local if all_drives is None else all_drives
         self._local = local
@@ -94,8 +97,9 @@ class DriveGauges(Job):
         await asyncio.gather(*(self._poll(slot, drives[slot]) for slot in due))
         for slot in self.usages.keys() - drives.keys():
             del self.usages[slot]
-        low = (slot for slot, usage in self.usages.items() if not usage.takes_bytes(0))
-        self._on_remote_low(frozenset(drives[s].drive_id for s in low if s not in self._local))
+        if self._on_remote_low is not None:
+            low = (slot for slot, usage in self.usages.items() if not usage.takes_bytes(0))
+            self._on_remote_low(frozenset(drives[s].drive_id for s in low if s not in self._local))
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:

@@ -60,7 +60,7 @@ class CoordinatorDriver:
         layout: Callable[[], Layout | None],
         has_failed: HasFailed,
         clock: Callable[[], float],
-        is_calm: Callable[[], bool] = bool,
+        is_calm: Callable[[], bool],
     ) -> None:
         """`layout` returns the catalog layout, or None until bootstrap is complete. `clock` returns monotonic seconds.
 

@@ -30,6 +30,7 @@ from objstore.model.errors import NotLeader
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 from objstore.runtime import timeouts
+from objstore.runtime.hooks import unset_hook
 from objstore.runtime.tasks import until_tick
 
 __all__ = ["NodeHost"]
@@ -74,8 +75,11 @@ class NodeHost(ReplicaHost):
         self.board = SettledBoard()
         self.stopped: dict[ReplicaId, ReplicaStore] = {}
         """The stores that went out of service, while a partition still has them as voters."""
-        self.on_change_to_report: Callable[[], None] = lambda: None
-        """Called when the state of a local leader changes, so that the coordinator gets a status report immediately."""
+        self.on_change_to_report: Callable[[], None] = unset_hook("NodeHost.on_change_to_report")
+        """Called when the state of a local leader changes, so that the coordinator gets a status report immediately.
+
+        `Coordination` attaches it.
+        """
         partitions.on_assignments = self._on_assignments
         partitions.on_ring = self._on_ring
 

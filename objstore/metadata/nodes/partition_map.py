@@ -26,6 +26,7 @@ from objstore.metadata.replicas.leadership.leader_assignments import (
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
+from objstore.runtime.hooks import unset_hook
 from objstore.runtime.tasks import supervise, wait_for_event
 
 __all__ = ["PartitionMap", "RemoteNodeOf"]
@@ -80,10 +81,14 @@ class PartitionMap:
         """The nodes that appear in any version of the metadata ring."""
         self.has_ring = asyncio.Event()
         self.coordinator = _NO_NODE
-        self.on_assignments: Callable[[Mapping[PartitionId, LeaderAssignment]], None] = _ignore
-        """A callback that receives new leader assignments, before the requests that wait for a leader are woken."""
-        self.on_ring: Callable[[Ring], None] = _ignore
-        self.on_coordinator: Callable[[], None] = lambda: None
+        self.on_assignments: Callable[[Mapping[PartitionId, LeaderAssignment]], None] = unset_hook(
+            "PartitionMap.on_assignments"
+        )
+        """Receives new leader assignments, before the requests that wait for a leader are woken. `NodeHost` attaches it."""
+        self.on_ring: Callable[[Ring], None] = unset_hook("PartitionMap.on_ring")
+        """Receives each newer metadata ring. `NodeHost` attaches it."""
+        self.on_coordinator: Callable[[], None] = unset_hook("PartitionMap.on_coordinator")
+        """Called after `coordinator` has been updated. `Coordination` attaches it."""
         self.node_id = node_id
         self._removed: set[NodeId] = set()
         self._peers = peers
@@ -208,7 +213,3 @@ class PartitionMap:
     def _apply_coordinator(self, change: Change) -> None:
         self.coordinator = _NO_NODE if change.value is None else coordinator_in(change.value)
         self.on_coordinator()
-
-
-def _ignore(_change: object) -> None:
-    """The default callback, which does nothing."""

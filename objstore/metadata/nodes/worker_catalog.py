@@ -83,6 +83,9 @@ class WorkerCatalog:
         self._thread = ReadThread[Store](files.hangs, files.goes_on)
         self._reads = LocalReads(self.map, main.node_id, page, files.file, self._thread)
         host = NodeHost(self.map, node_id=_NO_NODE)
+        # A worker has no `Coordination`: it sends no status reports, and takes no part in the election.
+        host.on_change_to_report = lambda: None
+        self.map.on_coordinator = lambda: None
         unused = LocalPartitions(host, ReplicatedCatalog(host))
         self.catalog = ClusterCatalog(self.map, host, unused, self._reads)
 

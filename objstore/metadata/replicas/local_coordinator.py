@@ -220,7 +220,7 @@ class LocalCoordinator(ReplicaHost):
             is_healthy = store.failure is None and self._trust.votes(store.replica, partition)
             if is_leader and is_healthy and self._stores.get(store.replica) is store:
                 self._serving[partition] = store
-                self._publish(partition, store)
+                self._publish_serving(partition, store)
 
     # --- membership
 

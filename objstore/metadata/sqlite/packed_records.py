@@ -104,10 +104,10 @@ def triggers() -> str:
 class PackingPermit:
     """Whether the catalog files of a node may store packed records, which older releases cannot read. Any thread may use it."""
 
-    def __init__(self, *, is_granted: bool, request: Callable[[], object] = lambda: None) -> None:
+    def __init__(self, *, is_granted: bool, request: Callable[[], object] | None = None) -> None:
         self.is_granted = is_granted
         self.request = request
-        """Called when a file stores long records in the plain form, for lack of the permit."""
+        """Called when a file stores long records in the plain form, for lack of the permit. None if nothing would grant it."""
 
 
 class RecordPacker:
@@ -134,7 +134,8 @@ class RecordPacker:
         if not long:
             return rows
         if not self._permit.is_granted:
-            self._permit.request()
+            if self._permit.request is not None:
+                self._permit.request()
             return rows
         extend(self._connection, FORMAT, PACKED_FORMAT)
         counter = self._connection.execute(_LAST_ID).get // _CHECK_RANGE

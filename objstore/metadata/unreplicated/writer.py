@@ -89,7 +89,8 @@ class CatalogWriter:
         """
         self.stats = CatalogStats()
         self._path = path
-        self._on_fatal = on_fatal
+        self._on_fatal: Callable[[Exception], None] | None = on_fatal
+        """None after its first call."""
         self._ballast = BallastFile(path, kept_bytes)
         self._connection = open_with_ballast(
             self._ballast,
@@ -281,13 +282,15 @@ class CatalogWriter:
 
     def _shut_down(self, failure: Exception) -> None:
         """Fail all queued commands, stop the thread and call `on_fatal` once."""
-        on_fatal, self._on_fatal = self._on_fatal, _ignore
+        on_fatal = self._on_fatal
+        self._on_fatal = None
         unknown = DriveUnavailable("the outcome is unknown", drive=str(self._path.parent))
         queued = list(self._queue)
         self._queue.clear()
         self._deliver(queued, [unknown] * len(queued))
         self._jobs.put(None)
-        on_fatal(failure)
+        if on_fatal is not None:
+            on_fatal(failure)
 
     # --- on the writer thread, which owns the connection until it calls back to the event loop
 
@@ -394,7 +397,3 @@ class CatalogWriter:
             work()
         except apsw.Error as error:
             self._failure = error
-
-
-def _ignore(_failure: Exception) -> None:
-    """A no-op that replaces the `on_fatal` callback after its first call."""

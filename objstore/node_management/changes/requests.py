@@ -171,7 +171,7 @@ class RingChanges:
         leader_reports: Callable[[], Awaitable[Mapping[PartitionId, Holders]]],
         etcd: EtcdMembers | None = None,
         *,
-        drives: Callable[[], Sequence[KnownDrive]] = tuple,
+        drives: Callable[[], Sequence[KnownDrive]] = lambda: (),
         is_reduced: bool = False,
     ) -> None:
         """`views` returns the state of all nodes, and `stored_bytes` the size of all buckets.

@@ -51,7 +51,7 @@ async def listening(
     roster: Roster,
     clock: Clock,
     readiness: Readiness,
-    drives_digest: Callable[[], int] = int,
+    drives_digest: Callable[[], int],
 ) -> AsyncIterator[Peers]:
     """Listen on the peer address and dial the nodes of the roster, for the length of the block. Raises `StartupError`."""
     if cluster.cluster_secret_file is None:

@@ -424,6 +424,8 @@ async def _open_directories(
         directories = await record_gateway(
             settings, process.clock, system, control=control, owner=owner
         )
+    # The hook describes the catalog of a standalone node, so it applies to no drive of a cluster.
+    directories.has_only_replica = lambda _drive: False
     process.stack.callback(directories.close)
     process.stack.callback(directories.record_clean_shutdown)
     await asyncio.to_thread(forget_control, in_service(directories))

@@ -171,7 +171,7 @@ def in_service(directories: DataDirectories) -> list[Path]:
 def key_directories(directories: DataDirectories, mode: Mode) -> KeyDirectories:
     return KeyDirectories(
         in_service=lambda: in_service(directories),
-        are_asleep=lambda: directories.is_asleep(),  # noqa: PLW0108 - the node replaces that attribute later
+        are_asleep=directories.is_asleep,
         is_read_only=mode is Mode.OFFLINE_READ,
     )
 

@@ -85,6 +85,8 @@ class SingleBackend(Backend):
 async def open_single(
     process: Process, settings: Settings, directories: DataDirectories
 ) -> Backend:
+    # The catalog is one file, and has no replicas.
+    directories.has_only_replica = lambda _drive: False
     home, *others = directories.listed
     if home.drive is None:
         raise StartupError(

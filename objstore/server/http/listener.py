@@ -106,8 +106,8 @@ class Listener:
             self.adopt, connections_max=settings.connections_max
         )
         """Takes each accepted connection. By default, this listener serves it."""
-        self.on_count: Callable[[int], None] = lambda _: None
-        """Called with `connections` after each change."""
+        self.on_count: Callable[[int], None] | None = None
+        """Called with `connections` after each change. It is None except in a worker, which publishes its load."""
 
     @property
     def connections(self) -> int:
@@ -176,7 +176,8 @@ class Listener:
         self._report_count()
 
     def _report_count(self) -> None:
-        self.on_count(self.connections)
+        if self.on_count is not None:
+            self.on_count(self.connections)
 
     async def _open(self, connection: socket.socket) -> None:
         """Attach the protocol. A TLS handshake has the time limit of a request head, and plain HTTP instead gets an error."""

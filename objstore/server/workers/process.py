@@ -172,7 +172,9 @@ async def _open(
     report = partial(report_lanes_to_main, context.main, context.name)
     await process.start(partial(gateway.scheduler.follow_limit, report))
     register_iam_wait(router, gateway.directory)
-    await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
+    # Only the main process detects sleep. This job is not housekeeping, so it does not depend on that.
+    runner = JobRunner([ShareCounterJob(gateway.fetches)], are_drives_asleep=lambda: False)
+    await process.start(runner.run)
     return gateway.application(stores.settings, NodeEndpoints(context.main)), stores
 
 

@@ -65,7 +65,7 @@ class WorkerSetup:
     page: SharedPage
     metrics: Metrics
     directories: Callable[[], list[PublishedDirectory]]
-    forget: Callable[[str], None] = lambda _: None
+    forget: Callable[[str], None]
     """Called with the name of each worker process that has exited."""
     starts: Iterator[int] = field(default_factory=lambda: count(1))
     """Numbers the processes."""

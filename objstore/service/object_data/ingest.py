@@ -106,7 +106,10 @@ class Ingest:
         After a transition or with more drives, the difference can be greater, and the length must be safe then too.
         """
         data, thresholds = self.data, self.data.scheme_thresholds
-        stored = stored_size if is_encrypted else int
+
+        def stored(size: int) -> int:
+            return stored_size(size) if is_encrypted else size
+
         own_threshold = max((one for one in thresholds if one <= stored(original)), default=0)
         if stored(length) >= max(thresholds):
             return length

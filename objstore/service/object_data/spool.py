@@ -90,13 +90,13 @@ class SpoolFile:
     """The file that the uploads share. After an error, they continue in the next directory."""
 
     def __init__(
-        self, directories: Sequence[Path] = (), healthy: Callable[[], Collection[Path]] = tuple
+        self, directories: Sequence[Path] = (), healthy: Callable[[], Collection[Path]] = lambda: ()
     ) -> None:
         """Without directories, the file is in the system's temporary directory. `healthy` returns the preferred ones."""
         self._healthy = healthy
         self._directories = deque[Path | None](directories) or deque([None])
         self._threads = {one: Threads(_THREADS, "spool") for one in self._directories}
-        self._current: Callable[[], _OpenFile | None] = lambda: None
+        self._file_reference: weakref.ref[_OpenFile] | None = None
 
     async def write(self, data: bytes) -> list[_Page]:
         """Store whole pages, and return them. Return none if no directory takes them."""
@@ -106,7 +106,7 @@ class SpoolFile:
                 self._move_on()
             if (file := self._current()) is None:
                 file = _OpenFile(self._directories[0], self._threads[self._directories[0]])
-                self._current = weakref.ref(file)
+                self._file_reference = weakref.ref(file)
             pages = [file.new_page() for _ in range(len(data) // _PAGE_BYTES)]
             try:
                 await _in_thread(file, partial(_write, pages, data))
@@ -120,7 +120,11 @@ class SpoolFile:
 
     def _move_on(self) -> None:
         self._directories.rotate(-1)
-        self._current = lambda: None
+        self._file_reference = None
+
+    def _current(self) -> _OpenFile | None:
+        """Return the open file in the current directory. Return None if there is none, as after its last page was dropped."""
+        return None if self._file_reference is None else self._file_reference()
 
 
 class Spool:

@@ -355,7 +355,8 @@ class ObjectService:
                     call, entry, version_id, bypasses=bypasses
                 )
         except ObjstoreError as error:
-            call.report_entry(error)
+            if call.report_entry is not None:
+                call.report_entry(error)
             row = error_code(error)
             message = row.message if row.is_internal else error.message or row.message
             return DeleteResult(entry.key, entry.version_id, error=(row.code, message))

@@ -168,7 +168,8 @@ class MergeService:
                     async with drives:
                         outcomes[index] = await self._apply(call, entry)
                 except ObjstoreError as error:
-                    call.report_entry(error)
+                    if call.report_entry is not None:
+                        call.report_entry(error)
                     row = error_code(error)
                     message = row.message if row.is_internal else error.message or row.message
                     outcomes[index] = MergeOutcome(row.status, row.code, message)

@@ -28,7 +28,9 @@ class Fixed(Job):
 def node(*, queued, swept=0, peers=()):
     repair = Fixed("repair", Scope.PARTITION_LEADER, JobStatus.of_queue(queued))
     sweep = Fixed("sweep", Scope.COORDINATOR, JobStatus(is_running=swept > 0, done=swept))
-    return JobActivity(JobRunner([repair, sweep]), peers)
+    return JobActivity(
+        JobRunner([repair, sweep], are_drives_asleep=lambda: False), peers, lambda: 0
+    )
 
 
 class Peer:
@@ -55,7 +57,9 @@ def test_queues_add_up_and_coordinator_jobs_count_once():
 def test_the_parts_of_nodes_are_merged_by_subject_and_bounded():
     def changes(subjects, peers=()):
         status = JobStatus(parts=dict.fromkeys(subjects, JobStatus.of_queue(2)))
-        runner = JobRunner([Fixed("changes", Scope.PARTITION_LEADER, status)])
+        runner = JobRunner(
+            [Fixed("changes", Scope.PARTITION_LEADER, status)], are_drives_asleep=lambda: False
+        )
         return JobActivity(runner, peers, lambda: 3)
 
     many = changes(f"b{number:03}" for number in range(500))
@@ -71,7 +75,8 @@ def test_a_status_that_cannot_be_read_does_not_hide_the_others():
             raise Unavailable("no quorum")
 
     jobs = [Unreadable("a", Scope.NODE, None), Fixed("b", Scope.NODE, JobStatus.of_queue(1))]
-    found, _ = asyncio.run(JobActivity(JobRunner(jobs), ()).collect())
+    runner = JobRunner(jobs, are_drives_asleep=lambda: False)
+    found, _ = asyncio.run(JobActivity(runner, (), lambda: 0).collect())
     assert (found["a"].error, found["b"].left) == ("its status is unknown: no quorum", 1)
 
 

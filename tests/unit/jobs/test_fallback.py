@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from objstore.jobs.healing.repair import Repairer
+from objstore.jobs.healing.throttle import HealThrottle
 from objstore.jobs.job import JobState
 from objstore.model.errors import DriveUnavailable, QuorumNotReached, StorageFull
 from objstore.model.limits import GIB, KIB, MIB
@@ -77,6 +78,7 @@ async def queued(world):
 
 async def repair(world):
     repairer = Repairer(world.catalog, world.ids, world.clock)
+    repairer.heal_throttle = HealThrottle.at_full_speed()
     repairer.serve(world.store)
     while await repairer.work() is JobState.BUSY:
         pass

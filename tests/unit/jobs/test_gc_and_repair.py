@@ -14,6 +14,7 @@ from objstore.jobs.cleanup import gc
 from objstore.jobs.cleanup.gc import GarbageCollector, TrashPurger
 from objstore.jobs.healing import repair
 from objstore.jobs.healing.repair import Repairer
+from objstore.jobs.healing.throttle import HealThrottle
 from objstore.jobs.job import Job, JobState
 from objstore.metadata.state_machine.commands import ForgetGarbage
 from objstore.model.errors import CorruptShard, DriveUnavailable, QuorumNotReached
@@ -275,6 +276,7 @@ def test_what_waits_for_a_drive_is_left_alone_until_it_is_back(
         job = collector_of(world, data=data)
         if job_type is Repairer:
             job = Repairer(world.catalog, world.ids, world.clock)
+            job.heal_throttle = HealThrottle.at_full_speed()
             job.serve(data)
 
         async def tried_after(puts_count, after=away):
@@ -357,7 +359,9 @@ def test_purger_looks_again_in_time(monkeypatch, retention_s, pause_s):
         pauses.append(seconds)
 
     monkeypatch.setattr(Job, "pause", sleep)
-    anyio.run(TrashPurger([], None, retention_s=retention_s, trusted_now=None).wait_for_work)
+    purger = TrashPurger([], None, retention_s=retention_s, trusted_now=None)
+    purger.are_drives_asleep = lambda: False
+    anyio.run(purger.wait_for_work)
     assert sum(pauses) == pytest.approx(pause_s)
 
 
@@ -373,11 +377,9 @@ def test_full_drive_gives_up_its_trash_between_two_runs(monkeypatch, usage, is_p
     """Small objects write no shard, so nothing else would free the space for them."""
     monkeypatch.setattr(Job, "pause", AsyncMock())
     drive = Mock(usage=AsyncMock(return_value=usage), purge_trash=AsyncMock())
-    anyio.run(
-        TrashPurger(
-            [drive], Mock(now=lambda: 60_000), retention_s=3600, trusted_now=None
-        ).wait_for_work
-    )
+    purger = TrashPurger([drive], Mock(now=lambda: 60_000), retention_s=3600, trusted_now=None)
+    purger.are_drives_asleep = lambda: False
+    anyio.run(purger.wait_for_work)
     assert drive.purge_trash.call_args == (call(55_000) if is_purged else None)
 
 
@@ -386,6 +388,7 @@ def test_full_drive_gives_up_its_trash_between_two_runs(monkeypatch, usage, is_p
 
 def repairer_of(world):
     repairer = Repairer(world.catalog, world.ids, world.clock)
+    repairer.heal_throttle = HealThrottle.at_full_speed()
     repairer.serve(world.store)
     return repairer
 
@@ -430,6 +433,7 @@ def test_a_drive_replaced_before_a_repair_is_recorded_is_repaired_again(run):
                 return await world.catalog.submit_to(partition, command)
 
         repairer = Repairer(Late(), world.ids, world.clock)
+        repairer.heal_throttle = HealThrottle.at_full_speed()
         repairer.serve(world.store)
         await repairer.work()
         assert [report[2] for report in world.damage] == [2]

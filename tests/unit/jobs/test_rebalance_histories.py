@@ -17,6 +17,7 @@ import pytest
 from objstore.jobs.cleanup.gc import GarbageCollector
 from objstore.jobs.healing import rebalance as mover
 from objstore.jobs.healing.repair import MoveGuard, Repairer
+from objstore.jobs.healing.throttle import HealThrottle
 from objstore.jobs.job import JobState
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
@@ -54,6 +55,7 @@ class Moves:
         world.store._ways = Ways(lambda _drive: 1, ReadTimes())
         world.store._homes.nodes = {drive: NodeId(drive) for drive in world.places}
         self.repairer = Repairer(world.plain_catalog, world.ids, world.clock)
+        self.repairer.heal_throttle = HealThrottle.at_full_speed()
         self.repairer.serve(world.store)
         self.mover = self.new_mover()
 

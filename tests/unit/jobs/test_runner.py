@@ -11,6 +11,7 @@ from objstore.jobs import runner
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.jobs.runner import JobRunner
 from objstore.model.errors import DriveUnavailable
+from objstore.runtime.hooks import UnsetHookError
 from objstore.runtime.tasks import background
 
 
@@ -48,7 +49,7 @@ def run_script(steps):
 
     async def scenario():
         job = Scripted(steps)
-        jobs = JobRunner([job])
+        jobs = JobRunner([job], are_drives_asleep=lambda: False)
         async with background(jobs.run):
             await job.finished.wait()
             return job.pauses, await jobs.statuses(), gauge(jobs, "objstore_job_errors")[job.name]
@@ -77,9 +78,17 @@ def test_an_unexpected_exception_is_reported_and_does_not_stop_the_node():
     ]
 
 
+def test_a_job_learns_from_its_runner_whether_the_drives_sleep():
+    job = Scripted([])
+    with pytest.raises(UnsetHookError):
+        job.are_drives_asleep()
+    JobRunner([job], are_drives_asleep=lambda: True)
+    assert job.are_drives_asleep()
+
+
 def test_two_jobs_cannot_share_a_name():
     with pytest.raises(ValueError, match="same name"):
-        JobRunner([Scripted([]), Scripted([])])
+        JobRunner([Scripted([]), Scripted([])], are_drives_asleep=lambda: False)
 
 
 def test_coordinator_jobs_start_and_stop_with_the_role(monkeypatch):
@@ -88,7 +97,9 @@ def test_coordinator_jobs_start_and_stop_with_the_role(monkeypatch):
     async def scenario():
         everywhere, coordinated, is_coordinator = Scripted([]), Scripted([]), False
         coordinated.name, coordinated.scope = "coordinated", Scope.COORDINATOR
-        jobs = JobRunner([everywhere, coordinated], lambda: is_coordinator)
+        jobs = JobRunner(
+            [everywhere, coordinated], lambda: is_coordinator, are_drives_asleep=lambda: False
+        )
         async with asyncio.timeout(60), background(jobs.run):
             await everywhere.finished.wait()
             for _ in range(2):

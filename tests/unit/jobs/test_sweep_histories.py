@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from objstore.jobs.cleanup.gc import GarbageCollector
 from objstore.jobs.cleanup.sweep import Places, Sweeper, SweepSettings
 from objstore.jobs.healing.repair import Repairer
+from objstore.jobs.healing.throttle import HealThrottle
 from objstore.jobs.job import JobState
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
@@ -58,6 +59,7 @@ class History:
         self.sent = {}
         self.uploads = {}
         self.repairer = Repairer(world.plain_catalog, world.ids, world.clock)
+        self.repairer.heal_throttle = HealThrottle.at_full_speed()
         self.repairer.serve(world.store)
         homes = world.store._homes
         self.sweeper = Sweeper(

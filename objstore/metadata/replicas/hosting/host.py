@@ -106,8 +106,9 @@ class ReplicaHost:
         """Partitions that need a new leader, but cannot get one because the control store has no space for the assignment."""
         self._changed = asyncio.Event()
         self._wake = TimedEvent()
-        self._publish: Callable[[PartitionId, ReplicaStore | None], None] = lambda *_: None
-        self._publish_full: Callable[[Collection[PartitionId]], None] = lambda *_: None
+        self._publish: Callable[[PartitionId, ReplicaStore | None], None] | None = None
+        self._publish_full: Callable[[Collection[PartitionId]], None] | None = None
+        """Both are set by `publish_to`. They are None until then, and always in a cluster or without worker processes."""
 
     # --- stores
 
@@ -273,6 +274,11 @@ class ReplicaHost:
         for partition, store in self._serving.items():
             show(partition, store)
 
+    def _publish_serving(self, partition: PartitionId, store: ReplicaStore | None) -> None:
+        """Tell the worker processes, if there are any, which replica store serves a partition."""
+        if self._publish is not None:
+            self._publish(partition, store)
+
     def fault_of(self, replica: ReplicaId) -> Exception | None:
         """Return an error if the catalog file of `replica` has failed or is known to be damaged, otherwise None.
 
@@ -414,7 +420,7 @@ class ReplicaHost:
         if (name.epoch, name.leader) != (report.epoch, store.replica) or not store.is_usable:
             return
         self._serving[report.partition] = store
-        self._publish(report.partition, store)
+        self._publish_serving(report.partition, store)
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
@@ -479,7 +485,7 @@ class ReplicaHost:
     def _stop_serving(self, partitions: Iterable[PartitionId]) -> None:
         for partition in partitions:
             self._serving.pop(partition, None)
-            self._publish(partition, None)
+            self._publish_serving(partition, None)
             self._assigned_at.pop(partition, None)
 
     _reports: Final[Mapping[type[object], str]] = {
@@ -529,7 +535,8 @@ class ReplicaHost:
         )
         if stuck != self._stuck:
             _log.warning("replicas_full", drives=sorted(full), partitions=len(stuck))
-            self._publish_full(stuck)
+            if self._publish_full is not None:
+                self._publish_full(stuck)
         self._stuck = stuck
         for store in self.stores:
             store.stuck = stuck

@@ -115,9 +115,15 @@ class _ThreadState:
         self.thread = threading.Thread(target=work, args=(self,), name="catalog reads", daemon=True)
         self.progress = ThreadProgress(self.thread)
         self.is_replaced = False
-        self.on_end: Callable[[], None] = lambda: None
+        self.on_end: Callable[[], None] | None = None
+        """Reports that the hung lookup of this thread has returned. None unless a lookup has hung."""
         self.turn: tuple[_Lookup, float] | None = None
         """The running attempt, and the time of its start."""
+
+    def report_end(self) -> None:
+        """Call `on_end`, if it is set. Run this on the event loop, which may still be setting it when the thread ends."""
+        if self.on_end is not None:
+            self.on_end()
 
 
 class ReadThread(Generic[S]):
@@ -275,7 +281,7 @@ class ReadThread(Generic[S]):
             self._results.append(result)
             if self._queue.empty() or monotonic() >= deliver_by:
                 self._wake_loop()
-        self._call_loop(lambda: state.on_end())  # noqa: PLW0108 - the event loop may still be setting it
+        self._call_loop(state.report_end)
         self._call_loop(self._deliver)
 
     def _wake_loop(self) -> None:

@@ -342,7 +342,8 @@ class ReplicaMachine:
                 replica.applier = None
         self._log.persist_all((replica.partition, ready) for replica, ready in self._readies)
         for replica in self._applier.apply(self.backlog) if self.backlog.applying else ():
-            self.settled.on_applying(replica.partition, replica.behind[: replica.applied_count])
+            if self.settled.on_applying is not None:
+                self.settled.on_applying(replica.partition, replica.behind[: replica.applied_count])
             if replica.is_compaction_due:
                 self.history.compact(replica, now)
         # Stage after installing, so that a new transfer cannot overwrite an image that is about to be installed.

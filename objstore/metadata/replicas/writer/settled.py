@@ -38,27 +38,34 @@ class SettledReplicas:
     def __init__(self) -> None:
         self._settled: dict[PartitionId, Settled] = {}
         self.get = self._settled.get
-        self.on_change: Callable[[PartitionId], None] = lambda _partition: None
+        self.on_change: Callable[[PartitionId], None] | None = None
         """Called on the writer thread when a replica's whole log becomes known to be committed, or stops being so.
 
-        It is also called when any field of the replica's `Settled` record changes.
+        It is also called when any field of the replica's `Settled` record changes. It is None until a cluster node's
+        `SettledBoard` shows this file, and always on a standalone node. The board then begins with the current records.
         """
         self.applied: dict[PartitionId, int] = {}
         """The log index up to which the tables show each running replica."""
-        self.on_applying: Callable[[PartitionId, Sequence[Entry]], None] = lambda *_: None
-        """Called on the writer thread before the effects of log entries become visible to readers."""
-        self.on_applied: Callable[[PartitionId], None] = lambda _partition: None
-        """Called on the writer thread after `applied` has changed."""
+        self.on_applying: Callable[[PartitionId, Sequence[Entry]], None] | None = None
+        """Called on the writer thread before the effects of log entries become visible to readers.
+
+        It is None until a standalone node's `FollowerBoard` follows this file, and always in a cluster. That board then sends no
+        reads to the file.
+        """
+        self.on_applied: Callable[[PartitionId], None] | None = None
+        """Called on the writer thread after `applied` has changed. It is None for as long as `on_applying` is."""
 
     def forget(self, partition: PartitionId) -> None:
         """Record that a replica has stopped, and must not be read."""
         self.withdraw(partition)
-        if self.applied.pop(partition, None) is not None:
+        applied = self.applied.pop(partition, None)
+        if applied is not None and self.on_applied is not None:
             self.on_applied(partition)
 
     def withdraw(self, partition: PartitionId) -> None:
         """Mark a replica as not settled: its log may have uncommitted entries. Call this before the log changes on disk."""
-        if self._settled.pop(partition, None) is not None:
+        settled = self._settled.pop(partition, None)
+        if settled is not None and self.on_change is not None:
             self.on_change(partition)
 
     def update(self, replica: PartitionReplica) -> None:
@@ -67,7 +74,8 @@ class SettledReplicas:
         applied = replica.behind[0].index - 1 if replica.behind else log.applied_index
         if applied != self.applied.get(replica.partition):
             self.applied[replica.partition] = applied
-            self.on_applied(replica.partition)
+            if self.on_applied is not None:
+                self.on_applied(replica.partition)
         if not log.is_settled:
             self.withdraw(replica.partition)
             return
@@ -76,4 +84,5 @@ class SettledReplicas:
         settled = Settled(log.last_index, len(voters), not replica.behind, is_preferred)
         if settled != self._settled.get(replica.partition):
             self._settled[replica.partition] = settled
-            self.on_change(replica.partition)
+            if self.on_change is not None:
+                self.on_change(replica.partition)

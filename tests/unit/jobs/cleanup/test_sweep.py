@@ -9,6 +9,7 @@ import pytest
 from objstore.cluster.feature_level import FeatureGate
 from objstore.jobs.cleanup.sweep import Places, Sweeper, SweepSettings
 from objstore.jobs.healing.repair import MoveGuard, Repairer
+from objstore.jobs.healing.throttle import HealThrottle
 from objstore.jobs.job import JobState
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partition_of
 from objstore.metadata.state_machine.commands import PutVersion, RaiseFence
@@ -520,6 +521,7 @@ def test_repairs_hold_the_sweep_off(run):
         world.drives[2].is_away = False
         extent = (await world.catalog.find(bucket, KEY)).version.body.extent
         repairer = Repairer(world.plain_catalog, world.ids, world.clock)
+        repairer.heal_throttle = HealThrottle.at_full_speed()
         repairer.serve(world.store)
         await repairer.guard.mark()
         async with repairer.guard.unmoved(extent) as is_unmoved:

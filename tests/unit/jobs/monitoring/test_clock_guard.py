@@ -31,6 +31,7 @@ async def start(tmp_path):
 
         async def started(clock, node="a", peers=()):
             guard = ClockGuard(clock, control, node, peers)
+            guard.are_drives_asleep = lambda: False
             await guard.load()
             await guard.work()
             return guard

@@ -46,6 +46,7 @@ def test_minutes_add_up_to_hours_and_the_oldest_go(tmp_path) -> None:
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
             metrics, clock = measured(), Clock()
             history = History(metrics, clock, control, "node")
+            history.are_drives_asleep = lambda: False
             await pass_minutes(history, metrics, clock, 25 * 60)
             assert len(history.minutes) == 24 * 60
             assert len(history.hours) == 25
@@ -84,9 +85,11 @@ def test_a_restart_leaves_a_gap_and_not_an_end(tmp_path) -> None:
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
             metrics, clock = measured(), Clock()
             before = History(metrics, clock, control, "node")
+            before.are_drives_asleep = lambda: False
             await pass_minutes(before, metrics, clock, 90)
             metrics = measured()
             after = History(metrics, clock, control, "node")
+            after.are_drives_asleep = lambda: False
             await pass_minutes(after, metrics, clock, 5)
             await after.load()
             await after.load()

@@ -36,7 +36,12 @@ def test_write_dropped_by_etcd_is_retried(tmp_path, set_timeouts):
     async def scenario():
         async with following(tmp_path, Electing()) as control:
             driver = CoordinatorDriver(
-                control, "a", layout=lambda: None, has_failed=None, clock=float
+                control,
+                "a",
+                layout=lambda: None,
+                has_failed=None,
+                clock=float,
+                is_calm=lambda: False,
             )
             is_coordinator = asyncio.Event()
 
@@ -67,7 +72,12 @@ def test_coordinator_assigns_a_new_leader_on_a_failure_report_without_waiting_fo
     async def scenario():
         async with following(tmp_path, MemoryEtcd()) as control:
             driver = CoordinatorDriver(
-                control, "a", layout=lambda: layouts[-1], has_failed=None, clock=float
+                control,
+                "a",
+                layout=lambda: layouts[-1],
+                has_failed=None,
+                clock=float,
+                is_calm=lambda: False,
             )
             changes = control.watch(LEADERS_KEY, after_revision=await control.revision())
 

@@ -17,6 +17,7 @@ def test_call_in_flight_is_cancelled_when_its_partition_is_assigned_a_new_leader
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
             partitions = PartitionMap(control, "n0", [])
+            partitions.on_assignments = lambda _assignments: None
             following = asyncio.get_running_loop().create_task(partitions.follow())
             await partitions.loaded()
             calls = [asyncio.get_running_loop().create_task(asyncio.sleep(600)) for _ in range(2)]

@@ -68,7 +68,7 @@ async def joined(settings, node_id, readiness=None, *, has_directories=True):
     roster, _ = stored_roster(settings, NodeId(node_id), [], ControlLocation(), had_replica=False)
     roster.has_directories = has_directories
     async with (
-        listening(settings, roster, SystemClock(), readiness) as peers,
+        listening(settings, roster, SystemClock(), readiness, lambda: 0) as peers,
         background(await find_cluster(peers, readiness)),
     ):
         yield peers

@@ -28,7 +28,9 @@ async def started_group():
     keys = RootKeys("root", Secret("secret-key"), KeyOrigin.GIVEN)
     assignment = Assignment(settings, keys, bytes(24))
     with closing(SharedPage()) as page:
-        setup = supervisor.WorkerSetup(assignment, "c", Router(), page, Metrics(), list)
+        setup = supervisor.WorkerSetup(
+            assignment, "c", Router(), page, Metrics(), list, forget=lambda _name: None
+        )
         async with WorkerGroup(setup) as group:
             assert group.notice() == ""
             group.start(Listener(None, settings.listen), divides_limit=True)
