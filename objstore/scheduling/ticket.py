@@ -35,8 +35,6 @@ class Scheduler(FairQueue):
         super().__init__()
         self.memory = memory
         self.meters = Meters()
-        self.accounts = self.meters
-        """The name under which `objstore.server` uses `meters`."""
         self.is_spooling = False
         """Whether the last upload that asked for spare memory got none. Slow uploads then have it, so a wait is useless."""
 

@@ -367,8 +367,8 @@ async def _share_client_load(
 ) -> NodeLoad:
     """Start the loops that divide the rate limits and the concurrency limit among the processes of all nodes."""
     scheduler = path.gateway.scheduler
-    load = NodeLoad(scheduler.accounts)
-    await process.start(partial(scheduler.accounts.share_limits, load.report_demands))
+    load = NodeLoad(scheduler.meters)
+    await process.start(partial(scheduler.meters.share_limits, load.report_demands))
     await process.start(partial(scheduler.follow_limit, load.report_lanes))
     if workers is not None:
         load.serve_workers(workers.router, workers.serving)

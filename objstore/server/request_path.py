@@ -172,7 +172,7 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     process.readiness.on_drain(gateway.pipeline.drain)
     process.readiness.on_drain(gateway.services.feed.begin_drain)
     await process.start(process.metrics.sample_loop_lag, stores.rings.follow)
-    await process.start(partial(gateway.scheduler.accounts.follow_buckets, gateway.registry.find))
+    await process.start(partial(gateway.scheduler.meters.follow_buckets, gateway.registry.find))
     await process.start(gateway.directory.follow, is_vital=True)
     await gateway.directory.loaded()
     if not is_offline:

@@ -266,7 +266,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
 
 def _registry(parts: GatewayParts, gate: FeatureGate, scheduler: Scheduler) -> BucketRegistry:
     catalog = GatedCatalog(parts.catalog, gate)
-    return BucketRegistry(parts.control, catalog, parts.ids, scheduler.accounts.set_bucket_limit)
+    return BucketRegistry(parts.control, catalog, parts.ids, scheduler.meters.set_bucket_limit)
 
 
 def _keys(parts: GatewayParts) -> KeyService:
@@ -425,7 +425,7 @@ def _identities(parts: GatewayParts, scheduler: Scheduler) -> tuple[Directory, I
         fixed_account=fixed.account_named,
         fixed_secret=fixed.fixed_secret,
         settings=settings,
-        on_rate_limit=scheduler.accounts.set_limit,
+        on_rate_limit=scheduler.meters.set_limit,
         on_root_rotation=apply_rotation,
     )
     identities = Identities(entries, directory, has_minio_denies=settings.s3.minio_dialect)
