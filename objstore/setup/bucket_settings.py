@@ -262,6 +262,7 @@ def _parse_tags(tags: dict[str, str]) -> Tags:
 
 
 def _show_tags(tags: Tags) -> dict[str, str]:
+    """Return a bucket's stored tags as a table that is sorted by key."""
     return dict(sorted(tags))
 
 

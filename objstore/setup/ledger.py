@@ -55,6 +55,7 @@ _CODEC: Final = RecordCodec(LastRun, version=1)
 
 
 def decode_run(item: Item) -> LastRun:
+    """Return the record of the last run from its control-store item."""
     return _CODEC.decode(item.value)
 
 

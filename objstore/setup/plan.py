@@ -106,6 +106,7 @@ class Plan:
     """The key pairs that the declared and the removed identities have before the run, and whether each is active."""
 
     def __post_init__(self) -> None:
+        """Start `owned` as a deep copy, so that the planners can add to it without changing `previously_owned`."""
         self.owned = {place: set(names) for place, names in self.previously_owned.items()}
 
     def messages(self) -> list[str]:
