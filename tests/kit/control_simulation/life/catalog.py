@@ -163,6 +163,10 @@ class CatalogNodeModel:
         self._machine = MACHINE.get()
         self.stores: list[Any] = []
         self.map = _PartitionMapModel(control, node_id, peers)
+        # The model polls the map, so it needs none of its notifications.
+        self.map.on_assignments = lambda _assignments: None
+        self.map.on_ring = lambda _ring: None
+        self.map.on_coordinator = lambda: None
         host: Any = self
         self.host = host
         self.coordination = SimpleNamespace(wake=bool, driver=self)
