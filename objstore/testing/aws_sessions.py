@@ -42,9 +42,8 @@ def _load_s3_model() -> None:
     from botocore.exceptions import BotoCoreError  # noqa: PLC0415 - see above
 
     loader = _shared_loader()
-    with suppress(
-        BotoCoreError
-    ):  # A botocore release with other files loads them when it needs them.
+    # A botocore release with other files loads them when it needs them.
+    with suppress(BotoCoreError):
         for part in ("service-2", "endpoint-rule-set-1"):
             loader.load_service_model("s3", part, api_version=None)
         for name in ("endpoints", "partitions"):

@@ -146,9 +146,8 @@ def forked(
     name = _socket_name(launch)
     _start_counts[name] += 1
     if _start_counts[name] == 1 and _XDIST_RUN_VARIABLE not in os.environ:
-        return (
-            None  # Most processes start only one server, and a fork server would not speed that up.
-        )
+        # Most processes start only one server, and a fork server would not speed that up.
+        return None
     try:
         return fork_from(launch, command, environment, files, launch_environment=environment)
     except (OSError, RuntimeError):  # pytest-socket raises the latter.
@@ -217,9 +216,8 @@ def _connect_with_retries(
             connection.close()
             if getattr(error, "errno", None) != errno.EADDRINUSE:
                 raise
-            sleep(
-                _CONNECT_PAUSE_S
-            )  # Another worker has bound the name first, and is about to listen.
+            # Another worker has bound the name first, and is about to listen.
+            sleep(_CONNECT_PAUSE_S)
         else:
             return connection
     raise TimeoutError(name)

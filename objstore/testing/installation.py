@@ -289,9 +289,8 @@ def _interpreter_of(path: Path) -> Path:
     if path.is_dir():
         candidates = [path / name for name in _INTERPRETER_PATHS]
     elif path.name.lower().startswith("python"):
-        return (
-            path  # It is not resolved, because the link in a virtual environment leads out of it.
-        )
+        # It is not resolved, because the link in a virtual environment leads out of it.
+        return path
     else:
         script = path.resolve()
         candidates = _interpreters_named_in(script)

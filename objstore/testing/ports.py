@@ -74,8 +74,9 @@ def _reserve(port: int) -> bool:
 
 @atexit.register
 def _release_oldest(keep: int = 0) -> None:
-    """Close all reservations except the latest `keep`. This also runs at exit, where an open socket causes a
-    `ResourceWarning`.
+    """Close all reservations except the latest `keep`.
+
+    This also runs at exit, where an open socket would cause a `ResourceWarning`.
     """
     while len(_reservations) > keep:
         _reservations.popleft().close()

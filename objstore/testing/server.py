@@ -112,6 +112,7 @@ class S3Server(Arrangements):
         self._config = config
         self._port = port or free_port()
         self._is_port_allocated = not port
+        """Whether the port is from `free_port`, so that `close` gives it back."""
         self._seed = None if seed is None else Path(seed)
         self._is_seeded = False
         self._initial_snapshot: int | None = None
@@ -459,10 +460,9 @@ class S3Server(Arrangements):
         return self._installation.environment() | kit_variables | self._environment
 
     def _wait_ready(self, link: ServerLink, process: ServerProcess) -> None:
-        """Wait for the server's readiness report on the control channel, and take its process ID from it. Raises
-        `ServerFailed`.
+        """Wait for the server's readiness report on the control channel, and take its process ID from it.
 
-        Polling the port would not be reliable, because another program could be responding on it.
+        Polling the port would not be reliable, because another program could be responding on it. Raises `ServerFailed`.
         """
         try:
             self._pid = link.receive(_START_DEADLINE_S)["pid"]

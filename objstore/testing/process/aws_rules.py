@@ -98,9 +98,8 @@ class _AwsPipeline(Pipeline):
 
         Return the additional response headers.
         """
-        region = (
-            ""  # An empty region is not checked. The kit's internal requests work in every region.
-        )
+        # An empty region is not checked. The kit's internal requests work in every region.
+        region = ""
         if OWN_HEADER not in request.headers:
             region = regions.signed_region(request, proof)
         bucket = await self._registry.find(request.bucket or "")

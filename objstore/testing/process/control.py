@@ -43,9 +43,7 @@ class ControlHandler:
         """The handlers by command name. Kits in other installations send these names and the handlers' parameter names."""
 
     def start(self) -> None:
-        """Begin to accept the owner's requests. They arrive on the listener thread, which passes them to the running event
-        loop.
-        """
+        """Begin to accept the owner's requests. The listener thread passes each one to the running event loop."""
         loop = asyncio.get_running_loop()
 
         def submit(message: dict[str, Any]) -> None:

@@ -41,9 +41,7 @@ _GENERATED_TOKEN: Final = re.compile(
 )
 """A random UUID, which SDKs send as the client token of RenameObject and never use again."""
 _OTHER_SERVICE: Final = re.compile(rb"/(?!s3|sts/|iam/)([\w-]+)/aws4_request")
-"""Matches the credential scope of a request that is signed for an AWS service other than S3, STS or IAM, and captures its
-name.
-"""
+"""Matches the credential scope of an AWS service other than S3, STS or IAM, and captures the service's name."""
 _RECORDED_MAX: Final = 10_000
 """How many of the latest requests are kept, which bounds the memory of a long session. `S3Server.requests` documents it."""
 _FINISH_TIMEOUT_S: Final = 10.0
@@ -264,9 +262,7 @@ class ControlledConsole(LazyConsole):
         return await node.console.loaded()
 
     def load(self) -> ConsoleApps:
-        """Load nothing yet, and return this object in place of both applications. Each request then finds the open node's
-        console.
-        """
+        """Return this object in place of both applications, so that each request finds the open node's console."""
         return ConsoleApps(self, self)
 
 

@@ -312,6 +312,7 @@ async def open_controlled_node(
     closed = asyncio.Event()
 
     async def keep_open() -> None:
+        """Run the node, and signal when it has closed, so that the task is not cancelled during its shutdown."""
         try:
             await node.keep_open(readiness)
         finally:

@@ -103,9 +103,8 @@ class LocalStackApp:
         """Respond to a probe, or pass the request to the node. A website's host name loses its region first."""
         headers = dict(scope["headers"])
         host = headers.get(b"host", b"")
-        if (
-            b".s3-website" in host
-        ):  # The header may change, because requests for websites are not signed.
+        if b".s3-website" in host:
+            # The header may change, because requests for websites are not signed.
             headers[b"host"] = _WEBSITE_HOST.sub(f".s3-website.{_DOMAIN}".encode(), host)
             scope["headers"] = [
                 (name, headers[name] if name == b"host" else value)

@@ -60,9 +60,7 @@ def for_tests(settings: Settings, setup: Setup) -> tuple[Settings, Setup]:
 
 
 def with_master_keys(settings: Settings, setup: Setup) -> Settings:
-    """Return the settings with the master keys that the setup file names added, so that the server creates each at its first
-    use.
-    """
+    """Return the settings with the setup file's master keys added, so that the server creates each at its first use."""
     from objstore.setup.adaptation_for_tests import master_keys  # noqa: PLC0415 - slow, and `describe` does not need it
 
     key_names = (*settings.kms.kms_keys, *master_keys(setup.file))
