@@ -66,7 +66,7 @@ MUTANTS: Final = {
         _RECOVERY + "rebuild_rules._needed_for_settlement",
         "node.node_id not in settled_ids",
         "False",
-        seed=7,
+        seed=46,
     ),
     "change-needs-no-confirmation": Mutant(
         _MIRROR + "serving_leases.ServingLeases.propagate",
@@ -84,8 +84,8 @@ MUTANTS: Final = {
         _MIRROR + "location.ControlLocation.fence",
         "return max",
         "return 0 * max",
-        seed=212,
-        violation="no service",
+        seed=47,
+        violation="two clusters",
     ),
     "fence-need-not-be-stored": Mutant(
         _RECOVERY + "rebuild.Recovery._fence",
