@@ -202,11 +202,8 @@ def backup(  # noqa: PLR0913 - one for each option
         if not (dirs or catalog_dirs or any(given.values())):
             dirs = _standalone_directories(config)
         if dirs or catalog_dirs:
-            store = StandaloneStore(
-                partial(reach_store, expand_ranges([*dirs, *catalog_dirs])),
-                is_one_copy=is_one_copy,
-                is_salvage=without_majority,
-            )
+            reach = partial(reach_store, expand_ranges([*dirs, *catalog_dirs]))
+            store = StandaloneStore(reach, is_one_copy=is_one_copy, is_salvage=without_majority)
         elif without_majority:
             raise click.UsageError(
                 "--without-majority needs the directories of a standalone store. "
@@ -214,14 +211,7 @@ def backup(  # noqa: PLR0913 - one for each option
             )
         made = store.save(request)
         if trial_restore:
-            trial_line = ProgressLine("restored", is_logged=logs_progress)
-            made = after_trial(
-                made,
-                trial_restore,
-                keep or 0,
-                progress=trial_line.show,
-                catalog_progress=trial_line.show_catalog,
-            )
+            made = _restore_on_trial(made, trial_restore, keep or 0, logs_progress=logs_progress)
     except StartupError as error:
         show_progress()
         code = print_startup_error(error, "No backup was created:")
@@ -255,6 +245,12 @@ def _find_cluster(given: Mapping[str, str | None], config: Path | None) -> Remot
     from objstore.cli.cluster.discovery import find_cluster  # noqa: PLC0415 - 12 MB that a standalone store does not need
 
     return find_cluster(given, os.environ, config)
+
+
+def _restore_on_trial(made: Backup, scratch: Path, keep: int, *, logs_progress: bool) -> Backup:
+    """Run the trial restore of a new backup with a progress line, and return the backup with any problems as warnings."""
+    line = ProgressLine("restored", is_logged=logs_progress)
+    return after_trial(made, scratch, keep, progress=line.show, catalog_progress=line.show_catalog)
 
 
 def _summary(made: Backup) -> dict[str, object]:
