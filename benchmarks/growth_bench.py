@@ -56,9 +56,9 @@ from objstore.bench.machine import commit, file_system, machine
 from objstore.bench.request import Request, Script
 from objstore.bench.signer import Signer
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.stores import CatalogStore
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import ObjectKey, UploadId
 from objstore.model.objects import BucketRecord, Upload

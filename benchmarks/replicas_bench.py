@@ -14,9 +14,9 @@ from pathlib import Path
 from time import perf_counter, process_time
 
 from objstore.metadata.catalog import Catalog
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.state_machine.commands import OpenShard
-from objstore.metadata.stores import CatalogStore
 from objstore.model.names import ObjectKey
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.replica_group import open_group

@@ -27,9 +27,9 @@ from urllib.parse import urlsplit
 from benchmarks.sdk_load import ACCESS_KEY, SECRET_KEY
 from benchmarks.sdk_servers import Shape, cpu_s, isolate_network, start_objstore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.stores import CatalogStore
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.testing import S3Server

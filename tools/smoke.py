@@ -46,7 +46,7 @@ SELECTED_TESTS = (
     "unit/metadata/sqlite/test_checkpointer.py",
     "unit/model/checksums/test_digests.py",
     "unit/sqlite/test_ballast.py",
-    "unit/sqlite/test_file.py",
+    "unit/sqlite/test_opening.py",
     "unit/testing/test_forks.py",
 )
 """Together they use every dependency that a server imports, and the calls that differ between builds of Python."""

@@ -23,8 +23,8 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
+from objstore.storage.atomic_files import replace_file
 from objstore.storage.drive import DriveIdentity
-from objstore.storage.publish import replace_file
 
 __all__ = [
     "DAMAGED_SHARD",
@@ -75,7 +75,7 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     unreadable: tuple[str, ...] = ()
     """Objects that were already unreadable in the store."""
     superseded: tuple[str, ...] = ()
-    """Unreadable versions that had already been overwritten or deleted (`objstore.metadata.sqlite.superseded`)."""
+    """Unreadable versions that had already been overwritten or deleted (`objstore.metadata.sqlite.superseded_damage`)."""
     problems: tuple[str, ...] | None = None
     """Other faults, such as a missing directory. None if an earlier version made the backup without verifying its databases."""
     is_one_copy: bool = msgspec.field(default=False, name="is_cluster")

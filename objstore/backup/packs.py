@@ -26,7 +26,7 @@ import xxhash
 from objstore.backup.file_errors import writing
 from objstore.model.limits import MIB
 from objstore.operating_system import machine
-from objstore.sqlite.file import open_private
+from objstore.sqlite.opening import open_private
 
 __all__ = ["MAP_NAME", "PACKS_NAME", "Chunk", "read_chunks", "save_chunks"]
 

@@ -37,7 +37,7 @@ Examples:
 @yes_option
 @json_option
 def cleanup_minio(volumes: tuple[Path, ...], *, dry_run: bool, is_json: bool) -> int:
-    from objstore.minio_takeover.removal import Cleanup  # noqa: PLC0415 - `--help` does not need the storage layer
+    from objstore.minio_takeover.cleanup import Cleanup  # noqa: PLC0415 - `--help` does not need the storage layer
 
     try:
         named = [*dict.fromkeys(expand_ranges(volumes))]

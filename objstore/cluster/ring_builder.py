@@ -1,6 +1,6 @@
 """The ring builder: selects the members of the data ring and the metadata ring, and computes their next versions.
 
-Each new ring keeps as many assignments of the previous one as it can. `replication.publishing` checks the new ring.
+Each new ring keeps as many assignments of the previous one as it can. `replication.ring_publishing` checks the new ring.
 
 Only the data ring is weighted by capacity. The metadata ring is not, because the catalog's load consists of requests and fsyncs,
 which do not scale with a drive's size. Also, a witness node with a small drive must hold its full share of catalog replicas.

@@ -1,6 +1,6 @@
 """Ring versions in the control store, and the placement rules that they obey.
 
-Each version is an immutable item. Only `objstore.replication.publishing` adds one.
+Each version is an immutable item. Only `objstore.replication.ring_publishing` adds one.
 """
 
 from __future__ import annotations

@@ -25,8 +25,8 @@ from objstore.config.settings import AccessSettings, Secret
 from objstore.config.text import decode
 from objstore.model.startup import StartupError
 from objstore.operating_system.hung_directories import attempt
+from objstore.storage.atomic_files import create_file, replace_file
 from objstore.storage.layout import IDENTITY_NAME
-from objstore.storage.publish import create_file, replace_file
 
 __all__ = [
     "ROOT_KEYS_FILE",

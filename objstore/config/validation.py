@@ -30,7 +30,7 @@ from objstore.operating_system.hung_directories import responding
 from objstore.s3.authorization.public_policies import ACCESS_LEVELS
 from objstore.s3.website import ANY_DOMAIN
 from objstore.storage.layout import IDENTITY_NAME, foreign_directories
-from objstore.storage.system import FAILURES
+from objstore.storage.system_calls import FAILURES
 
 __all__ = ["ROOT_ACCESS_KEY", "SECRET_KEY_MIN", "check", "root_key_problems", "website_problems"]
 

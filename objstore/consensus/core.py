@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from objstore.consensus.log_positions import LogPosition
 from objstore.consensus.membership import NO_REPLICA, ReplicaId
 from objstore.consensus.messages import (
     AppendReply,
@@ -31,7 +32,6 @@ from objstore.consensus.messages import (
     StateHash,
     entries_size,
 )
-from objstore.consensus.positions import LogPosition
 from objstore.consensus.ready import (
     CANDIDATE,
     LEADER,

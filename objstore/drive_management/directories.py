@@ -88,7 +88,7 @@ from objstore.storage.node_mark import read_node, write_node
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 from objstore.storage.volume_probe import MANDATORY_LOCKS
 
 __all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
@@ -219,7 +219,7 @@ class DataDirectories:
 
     @property
     def reserve_bytes(self) -> int | None:
-        """The number of bytes to keep free on each drive; None to use the default from `objstore.storage.headroom`."""
+        """The number of bytes to keep free on each drive; None to use the default from `objstore.storage.free_space_reserve`."""
         return self._settings.reserve_bytes
 
     def is_asleep(self) -> bool:

@@ -16,7 +16,7 @@ from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.consensus.quorum import majority_size
 from objstore.drive_management.directories import UNLISTED, DataDirectories
-from objstore.drive_management.published import PublishedDirectory, published_directories
+from objstore.drive_management.drive_list import PublishedDirectory, published_directories
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.drive_roles import CATALOG_ROLE, DriveRole, is_catalog_drive, role_of
 from objstore.model.features import DRIVE_TOLERANCE
@@ -25,7 +25,7 @@ from objstore.observability.metrics import Gauge
 from objstore.placement import Ring
 from objstore.runtime import timeouts
 from objstore.storage.drive import DriveUsage
-from objstore.storage.verdict import DriveReport
+from objstore.storage.slow_drive_rules import DriveReport
 
 __all__ = ["DriveInventory", "KnownDrive", "lacks_catalog_space"]
 

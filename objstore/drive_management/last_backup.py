@@ -19,8 +19,8 @@ from objstore.model.instant import Instant
 from objstore.model.reports.backup_result import BackupResult
 from objstore.operating_system import machine
 from objstore.operating_system.hung_directories import attempt, responding, survey
+from objstore.storage.atomic_files import replace_file
 from objstore.storage.layout import FAILED_BACKUP_NAME, IDENTITY_NAME, LAST_BACKUP_NAME
-from objstore.storage.publish import replace_file
 
 __all__ = [
     "BackupRecord",

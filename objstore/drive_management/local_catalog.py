@@ -35,7 +35,7 @@ from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import METADATA_PARTITIONS, Ring
-from objstore.replication.publishing import publish_ring
+from objstore.replication.ring_publishing import publish_ring
 
 __all__ = ["NodeReplicas"]
 

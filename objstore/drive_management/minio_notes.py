@@ -18,8 +18,8 @@ from objstore.config.volumes import has_store
 from objstore.model.startup import StartupError
 from objstore.operating_system import machine
 from objstore.operating_system.hung_directories import responding
+from objstore.storage.atomic_files import replace_file
 from objstore.storage.layout import IDENTITY_NAME
-from objstore.storage.publish import replace_file
 
 __all__ = ["ACKNOWLEDGED", "OUTCOME", "SETTINGS", "Outcome"]
 

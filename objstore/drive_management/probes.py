@@ -19,11 +19,11 @@ from objstore.operating_system.hung_directories import time_test_file
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import BulkMethod
 from objstore.sqlite.ballast import SUFFIX
-from objstore.storage.flow import OPERATION_BYTES_MIN, Flow
+from objstore.storage.atomic_files import replace_file
+from objstore.storage.latency import OPERATION_BYTES_MIN, Flow
 from objstore.storage.layout import TMP_NAME
 from objstore.storage.posix_drive import PosixDrive
-from objstore.storage.publish import replace_file
-from objstore.storage.verdict import Retest
+from objstore.storage.slow_drive_rules import Retest
 
 __all__ = ["ECHO", "probe_drive", "probe_link", "retest_drive"]
 

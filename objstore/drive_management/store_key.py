@@ -44,8 +44,8 @@ from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, Stor
 from objstore.model.startup import StartupError
 from objstore.model.versioned import RecordCodec
 from objstore.operating_system.hung_directories import attempt
+from objstore.storage.atomic_files import create_file
 from objstore.storage.layout import quarantine_files
-from objstore.storage.publish import create_file
 
 __all__ = [
     "FINGERPRINT_KEY",

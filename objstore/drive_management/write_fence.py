@@ -18,7 +18,7 @@ import apsw
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.instant import Instant
 from objstore.operating_system.hung_directories import attempt
-from objstore.sqlite.file import open_reader
+from objstore.sqlite.opening import open_reader
 
 __all__ = ["write_fence"]
 

@@ -23,7 +23,7 @@ from objstore.etcd.client.store import EtcdControlStore
 from objstore.etcd.control_health import ControlHealth
 from objstore.etcd.endpoints import managed_etcd
 from objstore.etcd.member.files import MemberFiles
-from objstore.etcd.mirror.directory import (
+from objstore.etcd.mirror.drive_placement import (
     ControlDirectory,
     Member,
     control_task,
@@ -31,12 +31,12 @@ from objstore.etcd.mirror.directory import (
 )
 from objstore.etcd.mirror.durable_writes import DurableWrites
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
-from objstore.etcd.mirror.location import ControlLocation, locate_control
-from objstore.etcd.mirror.sync import PeerSync
+from objstore.etcd.mirror.peer_sync import PeerSync
+from objstore.etcd.mirror.startup_location import ControlLocation, locate_control
 from objstore.etcd.node_role import EtcdNode, NodeSetup
 from objstore.etcd.recovery.auto_rebuild import AutoRebuild, RebuildSetting
 from objstore.etcd.recovery.rebuild import LocalEtcd, Recovery
-from objstore.etcd.recovery.repair import ControlRepair
+from objstore.etcd.recovery.rollback_repair import ControlRepair
 from objstore.etcd.removal import EtcdMembership, RemovedNodes
 from objstore.model.errors import OtherCluster
 from objstore.model.instant import Clock

@@ -23,7 +23,7 @@ from objstore.cluster.control.problems import (
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.etcd.mirror.messages import Link
 from objstore.etcd.node_role import EtcdNode
-from objstore.etcd.recovery.repair import ControlRepair
+from objstore.etcd.recovery.rollback_repair import ControlRepair
 from objstore.model.errors import ControlStoreUnfit, StorageFull, Unavailable
 from objstore.observability.health import Readiness
 from objstore.runtime.tasks import until_tick

@@ -58,9 +58,9 @@ from objstore.etcd.member.ports import MemberPorts
 from objstore.etcd.member.process import MemberCredentials
 from objstore.etcd.member.program import NO_ETCD, EtcdProgram, find_program
 from objstore.etcd.member.version_check import running_versions
-from objstore.etcd.mirror.directory import ControlDirectory, Member, control_task
+from objstore.etcd.mirror.drive_placement import ControlDirectory, Member, control_task
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
-from objstore.etcd.mirror.location import ControlLocation, has_member, unless_hung
+from objstore.etcd.mirror.startup_location import ControlLocation, has_member, unless_hung
 from objstore.etcd.removal import node_address
 from objstore.health.diagnosis import Problem
 from objstore.model.errors import (

@@ -35,8 +35,8 @@ from objstore.model.objects import Extent
 from objstore.model.reports.fault_tolerance import FaultTolerance, LossLimit
 from objstore.placement import Ring, count_domains, count_nodes
 from objstore.replication.data_rings import DataRings, RingChange, update_ring, wanted_ring
-from objstore.replication.goals import TWO_NODES
-from objstore.replication.layouts import FURTHER_DRIVES, NODES_MIN
+from objstore.replication.erasure_code_choice import FURTHER_DRIVES, NODES_MIN
+from objstore.replication.erasure_code_goals import TWO_NODES
 from objstore.replication.locations import Drives, located
 from objstore.replication.placement_report import placement_report
 from objstore.replication.quorums import Place, layout_limit, stored_schemes

@@ -26,8 +26,13 @@ from objstore.placement import (
     in_domains,
     with_weights,
 )
-from objstore.replication.goals import TWO_NODES, default_goal
-from objstore.replication.layouts import FURTHER_DRIVES, NODES_MIN, choose_layout, coded_ring
+from objstore.replication.erasure_code_choice import (
+    FURTHER_DRIVES,
+    NODES_MIN,
+    choose_layout,
+    coded_ring,
+)
+from objstore.replication.erasure_code_goals import TWO_NODES, default_goal
 from objstore.replication.placement_report import RingCapacity, ring_capacity
 from objstore.replication.protection import Protection, protection_of
 from objstore.replication.quorums import Place

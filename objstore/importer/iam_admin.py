@@ -9,7 +9,7 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 import msgspec
 
-from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
+from objstore.api.minio.body_encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.iam.errors import ValidationError
 from objstore.importer.context import Context
 from objstore.model.errors import NotImplementedByStore

@@ -16,21 +16,21 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.peers.peers import Peers
-from objstore.drive_management.cluster_drives import ClusterDrives
 from objstore.drive_management.directories import DataDirectories
+from objstore.drive_management.remote_drives import ClusterDrives
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.integrity.remedies import version_name
 from objstore.integrity.scrub.findings import SUPERSEDED, Finding, Findings, history_of
 from objstore.metadata.nodes.node import CatalogNode
-from objstore.metadata.nodes.requests import position_bytes, position_of
+from objstore.metadata.nodes.read_encoding import position_bytes, position_of
 from objstore.metadata.replicas.inspection.comparison import (
     ReplicaReading,
     compare_replicas,
     read_replicas,
 )
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.sqlite.reference_walk import Reference
-from objstore.metadata.sqlite.superseded import DamageHistory
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
+from objstore.metadata.sqlite.superseded_damage import DamageHistory
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import CorruptRecord, DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId

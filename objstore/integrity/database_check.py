@@ -26,8 +26,8 @@ from objstore.metadata.sqlite.row_verifier import READ_ERRORS, verify_structure
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.startup import StartupError
 from objstore.model.versioned import verified_payload
-from objstore.sqlite.file import OBSTACLES, open_reader
 from objstore.sqlite.long_read import LongReadStopped, long_read
+from objstore.sqlite.opening import OBSTACLES, open_reader
 from objstore.sqlite.prefetch import prefetching_vfs
 
 __all__ = ["DatabaseCheck", "check_databases", "versions_count"]

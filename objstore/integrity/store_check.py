@@ -52,7 +52,7 @@ from objstore.replication.data_rings import DataRings
 from objstore.storage.format import ShardId
 from objstore.storage.layout import IDENTITY_NAME, read_identity
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 
 __all__ = ["OBJECTS_NAMED_MAX", "CheckedDirectory", "StoreCheck", "check_store"]
 

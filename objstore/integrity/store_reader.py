@@ -40,9 +40,9 @@ from objstore.metadata.replicas.inspection.unapplied import read_unapplied
 from objstore.metadata.sqlite.extent_owners import Owner, owners_of
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
+from objstore.metadata.sqlite.reference_scan_by_key import ReferencePosition, read_references
 from objstore.metadata.sqlite.row_scan import scan_partition
-from objstore.metadata.sqlite.superseded import DamageHistory, snapshots_of
+from objstore.metadata.sqlite.superseded_damage import DamageHistory, snapshots_of
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, is_catalog_drive
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.model.names import BucketId, DataId, DriveId, PartitionId
@@ -53,8 +53,8 @@ from objstore.operating_system.hung_directories import HANGS, hangs, reachable
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.service.registry import read_buckets
-from objstore.sqlite.file import OBSTACLES
 from objstore.sqlite.long_read import LongReadStopped
+from objstore.sqlite.opening import OBSTACLES
 from objstore.sqlite.prefetch import prefetching_vfs
 from objstore.storage.layout import read_identity
 
@@ -217,7 +217,7 @@ class Losses:
 
     unreadable: list[str] = field(default_factory=list)
     superseded: list[str] = field(default_factory=list)
-    """Versions that the operator has dealt with (`objstore.metadata.sqlite.superseded`)."""
+    """Versions that the operator has dealt with (`objstore.metadata.sqlite.superseded_damage`)."""
     superseded_data: set[DataId] = field(default_factory=set)
     snapshots: dict[str, list[str]] = field(default_factory=dict)
     """The bucket snapshots that hold each of `unreadable`."""

@@ -19,8 +19,8 @@ from typing import Final, Protocol, TypeAlias
 
 from msgspec import Struct
 
-from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
-from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_page import ScanRequest, ScanStep
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import DueEntry, RepairItem, RepairPosition
 from objstore.model.buckets.snapshots import SnapshotRow

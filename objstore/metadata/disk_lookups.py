@@ -25,7 +25,7 @@ from objstore.model.errors import DriveUnavailable
 from objstore.runtime import timeouts
 from objstore.runtime.threads import ThreadCall, Threads
 from objstore.sqlite.cached_reads import WouldBlock
-from objstore.sqlite.progress import ThreadProgress
+from objstore.sqlite.io_progress import ThreadProgress
 
 __all__ = ["TURN_S", "WATCH_EVERY_S", "DiskLookups"]
 

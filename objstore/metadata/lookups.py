@@ -25,8 +25,9 @@ from objstore.metadata.catalog import (
     VersionsPage,
     VersionState,
 )
+from objstore.metadata.catalog_files import FixedStores, Store, Stores
 from objstore.metadata.listing import KEY_END, Position, start_after
-from objstore.metadata.pages import (
+from objstore.metadata.page_merge import (
     CURRENT_PAGES,
     UPLOAD_PAGES,
     VERSION_PAGES,
@@ -35,17 +36,16 @@ from objstore.metadata.pages import (
     merged_page,
 )
 from objstore.metadata.partitioning import partition_of, partitions_of
-from objstore.metadata.queues import Queue, oldest
+from objstore.metadata.queue_merge import Queue, oldest
 from objstore.metadata.scan_sessions import ScanSessions
 from objstore.metadata.sqlite.list_cursor import PartitionsCursor, Scan, read_page, version_rows
 from objstore.metadata.sqlite.reader import BucketPartitionView, CatalogReader
-from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
-from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_page import ScanRequest, ScanStep
 from objstore.metadata.sqlite.snapshot_reads import Selection, SnapshotCursor
 from objstore.metadata.sqlite.statements import MERGED_PARTITIONS_MAX
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
-from objstore.metadata.stores import FixedStores, Store, Stores
 from objstore.model.buckets.snapshots import SnapshotRow
 from objstore.model.changes import LogPage
 from objstore.model.errors import (

@@ -3,8 +3,9 @@
 Like the reference walk, it returns each reference that exists during the whole scan at least once. Unlike it, it has no order,
 and a record can be as old as the scan.
 
-The leader reads the pages of a catalog file for all partitions that the file leads (`sqlite/reference_pages.py`), and leaves some
-key ranges to the walk. The walk also reads the GC queue, which comes last, and whole partitions that the leader declines.
+The leader reads the pages of a catalog file for all partitions that the file leads (`sqlite/reference_scan_by_page.py`), and
+leaves some key ranges to the walk. The walk also reads the GC queue, which comes last, and whole partitions that the leader
+declines.
 """
 
 from __future__ import annotations
@@ -17,14 +18,14 @@ from typing import Any, Final, Protocol, TypeAlias
 import msgspec
 
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.sqlite.reference_pages import KeyRange, ScanRequest, ScanStep
-from objstore.metadata.sqlite.reference_walk import (
+from objstore.metadata.sqlite.reference_scan_by_key import (
     GARBAGE,
     PARTS,
     VERSIONS,
     Reference,
     ReferencePosition,
 )
+from objstore.metadata.sqlite.reference_scan_by_page import KeyRange, ScanRequest, ScanStep
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.model.objects import Extent

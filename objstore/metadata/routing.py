@@ -16,7 +16,7 @@ from itertools import chain
 from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
 from objstore.metadata.lookups import SqlCatalog, sum_usages
-from objstore.metadata.pages import CURRENT_PAGES, UPLOAD_PAGES, VERSION_PAGES, PageKind
+from objstore.metadata.page_merge import CURRENT_PAGES, UPLOAD_PAGES, VERSION_PAGES, PageKind
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.sqlite.shared_reader import LookupKind
 from objstore.model.names import PartitionId

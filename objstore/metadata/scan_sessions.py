@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import apsw
 
-from objstore.metadata.sqlite.reference_pages import ReferencePages, ScanRequest, ScanStep
+from objstore.metadata.sqlite.reference_scan_by_page import ReferencePages, ScanRequest, ScanStep
 from objstore.model.errors import DriveUnavailable, NotLeader, ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.runtime import timeouts

@@ -7,11 +7,11 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from objstore.metadata.catalog import VersionState
+from objstore.metadata.catalog_files import Store
 from objstore.metadata.disk_lookups import DiskLookups
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.routing import Read, RoutedCatalog
 from objstore.metadata.sqlite.shared_reader import ACCESS, LookupKind
-from objstore.metadata.stores import Store
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord
 from objstore.sqlite.cached_reads import WouldBlock

@@ -19,7 +19,7 @@ from objstore.importer.records import ItemError
 from objstore.integrity.store_reader import catalog_walks, read_layout
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.minio_takeover.old_files import compared_files
+from objstore.minio_takeover.minio_files import compared_files
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NULL_VERSION, BucketId, DriveId, ObjectKey, PartitionId
 

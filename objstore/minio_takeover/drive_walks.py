@@ -13,7 +13,7 @@ from typing import Final
 from objstore.config.volumes import has_minio_data
 from objstore.importer.minio.activity import activity_stamp
 from objstore.importer.minio.layout import bucket_directories
-from objstore.minio_takeover.old_files import compared_files, file_hash, is_plain
+from objstore.minio_takeover.minio_files import compared_files, file_hash, is_plain
 from objstore.minio_takeover.record import ImportRecord
 
 __all__ = ["describe_change", "read_fingerprints", "read_stamp", "sum_in_thread"]

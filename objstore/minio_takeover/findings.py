@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from objstore.config.volumes import SET_ASIDE_NAME, STORE_NAME, has_minio_data, has_store, volume_of
 from objstore.drive_management.minio_notes import ACKNOWLEDGED, OUTCOME, SETTINGS
 from objstore.minio_takeover.drive_walks import describe_change, read_stamp
-from objstore.minio_takeover.old_files import is_plain
+from objstore.minio_takeover.minio_files import is_plain
 from objstore.minio_takeover.record import ImportRecord, report_file
 from objstore.minio_takeover.settings import MinioSettings
 from objstore.minio_takeover.state import MOVE_AWAY, REUSED_REFUSAL, State, state_after_import

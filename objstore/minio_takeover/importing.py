@@ -28,13 +28,18 @@ from objstore.importer.minio.activity import require_stopped
 from objstore.importer.minio.installation import Installation, open_installation
 from objstore.importer.options import MinioDrives, Secrets
 from objstore.importer.report import describe
-from objstore.minio_takeover.discard import discard
 from objstore.minio_takeover.drive_walks import read_fingerprints, read_stamp, sum_in_thread
-from objstore.minio_takeover.old_files import content_hashes
-from objstore.minio_takeover.process import JOURNAL_NAME, ImporterMessage, ImportJob, run_importer
+from objstore.minio_takeover.importer_process import (
+    JOURNAL_NAME,
+    ImporterMessage,
+    ImportJob,
+    run_importer,
+)
+from objstore.minio_takeover.minio_files import content_hashes
 from objstore.minio_takeover.record import ImportRecord, load_record, report_file, save_record
 from objstore.minio_takeover.settings import MinioSettings
 from objstore.minio_takeover.space import needed_bytes, require_space
+from objstore.minio_takeover.unfinished_store import discard
 from objstore.model.plural import counted
 from objstore.model.reports.import_progress import ImportProgress
 from objstore.model.sizes import format_size

@@ -12,12 +12,12 @@ from typing import Final
 from objstore.config.settings import Settings, StorageSettings
 from objstore.config.volumes import volume_of
 from objstore.drive_management.startup.plan import REPLICATED_MIN
-from objstore.minio_takeover.old_files import walk
+from objstore.minio_takeover.minio_files import walk
 from objstore.model.limits import INLINE_BYTES_REPLICATED, KIB
 from objstore.model.sizes import format_size
 from objstore.model.startup import StartupError
 from objstore.replication.scheme import Schemes, scheme_for
-from objstore.storage.headroom import usage_of
+from objstore.storage.free_space_reserve import usage_of
 
 __all__ = ["needed_bytes", "require_space"]
 

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from objstore.config.settings import Settings
 from objstore.config.volumes import concerns_minio
 from objstore.drive_management.minio_notes import OUTCOME, Outcome
-from objstore.minio_takeover.discard import finish_discarding
 from objstore.minio_takeover.monitor import FindingsMonitor
 from objstore.minio_takeover.record import ImportRecord, load_record
 from objstore.minio_takeover.state import (
@@ -24,6 +23,7 @@ from objstore.minio_takeover.state import (
     raise_if_refused,
     read_state,
 )
+from objstore.minio_takeover.unfinished_store import finish_discarding
 from objstore.model.errors import ObjstoreError
 from objstore.model.startup import StartupError
 from objstore.model.targets import Target

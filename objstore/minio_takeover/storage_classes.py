@@ -15,7 +15,7 @@ from objstore.cluster.tolerance import can_lose_two_drives
 from objstore.model.names import DriveId, NodeId
 from objstore.model.plural import counted
 from objstore.placement import ONE_ZONE, Member
-from objstore.replication.layouts import choose_layout
+from objstore.replication.erasure_code_choice import choose_layout
 from objstore.replication.scheme import scheme_for, scheme_for_nodes
 
 __all__ = ["REDUCED", "STANDARD", "reduced_notice", "translate_standard"]

@@ -2,7 +2,8 @@
 
 The estimate can be absent or absurd. A FUSE filesystem reports zeros by default, gateways to cloud storage report exabytes, and
 shared folders of virtual machines invent inode counts. It also omits many quotas, and a union filesystem adds up its branches.
-So a directory in which a write ran out of space is *exhausted* until a test write succeeds (`objstore.storage.headroom`).
+So a directory in which a write ran out of space is *exhausted* until a test write succeeds
+(`objstore.storage.free_space_reserve`).
 """
 
 from __future__ import annotations

@@ -74,7 +74,7 @@ class Ring:
     tolerance: int = 1
     """In a data ring, the number of node losses that an acknowledged block must survive."""
     goal: str = ""
-    """In a data ring, the losses that data must survive (`objstore.replication.layouts`). Empty means two nodes."""
+    """In a data ring, the losses that data must survive (`objstore.replication.erasure_code_choice`). Empty means two nodes."""
     parity: int = 0
     """The number of parity shards of large objects, or 0 if the width determines their scheme."""
     wide_table: bytes = field(default=b"", repr=False)

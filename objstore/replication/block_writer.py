@@ -23,10 +23,10 @@ from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.objects import Misplaced
 from objstore.replication.background import Background
-from objstore.replication.domains import Nodes, Zones
 from objstore.replication.drive_batches import DriveBatches
+from objstore.replication.failure_domains import Nodes, Zones
 from objstore.replication.locations import Drives
-from objstore.replication.write import BlockWrite, Send
+from objstore.replication.write_quorum import BlockWrite, Send
 from objstore.storage import Drive, NewShard
 from objstore.storage.drive import is_slow
 

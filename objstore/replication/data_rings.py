@@ -53,9 +53,9 @@ from objstore.placement import (
     with_weights,
 )
 from objstore.replication.coding import require_code
-from objstore.replication.goals import end_founding, next_layout
-from objstore.replication.layouts import coded_ring
-from objstore.replication.publishing import NodeChange, publish_safe_changes
+from objstore.replication.erasure_code_choice import coded_ring
+from objstore.replication.erasure_code_goals import end_founding, next_layout
+from objstore.replication.ring_publishing import NodeChange, publish_safe_changes
 from objstore.replication.scheme import Schemes, scheme_for, scheme_for_nodes, schemes_of
 
 __all__ = ["DataRings", "RingChange", "open_rings", "read_rings", "update_ring", "wanted_ring"]

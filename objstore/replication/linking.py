@@ -19,7 +19,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DataId, DriveId, linked_data_id
 from objstore.model.objects import Extent
 from objstore.replication.locations import located, shard_ids
-from objstore.replication.migration import standing_of
+from objstore.replication.shard_migration import standing_of
 from objstore.replication.store import DataStore
 from objstore.runtime.tasks import gather, shielded
 from objstore.storage.drive import ShardLink

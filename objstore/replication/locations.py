@@ -11,7 +11,7 @@ from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DataId, DriveId, origin_of
 from objstore.model.objects import Extent
-from objstore.replication.domains import Nodes, Zones
+from objstore.replication.failure_domains import Nodes, Zones
 from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.scheme import Schemes
 from objstore.storage import Drive, ShardId

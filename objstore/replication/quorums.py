@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from objstore.model.names import DriveId
 from objstore.model.objects import Scheme
 from objstore.placement import Ring
-from objstore.replication.domains import can_write
+from objstore.replication.failure_domains import can_write
 from objstore.replication.scheme import SMALL_BYTES_MAX, schemes_of
 
 __all__ = [

@@ -1,8 +1,8 @@
 """Redundancy schemes: those of a ring, and the defaults by number of failure domains.
 
-A ring with a goal names its code (`layouts`). Otherwise the scheme follows from the width of the ring. One drive stores a single
-copy; two and three drives use replication. From four on, Reed-Solomon codes survive two losses, as three copies do, with less
-overhead: 2x for 2+2, 1.7x for 3+2 and 1.5x for 4+2. Eleven or more use 8+3 (1.375x, three losses).
+A ring with a goal names its code (`erasure_code_choice`). Otherwise the scheme follows from the width of the ring. One drive
+stores a single copy; two and three drives use replication. From four on, Reed-Solomon codes survive two losses, as three copies
+do, with less overhead: 2x for 2+2, 1.7x for 3+2 and 1.5x for 4+2. Eleven or more use 8+3 (1.375x, three losses).
 
 `REDUCED_REDUNDANCY` uses the fewest bytes that survive one loss: the same number of shards, only one of them parity.
 

@@ -51,18 +51,18 @@ from objstore.replication.locations import (
     located,
     shard_ids,
 )
-from objstore.replication.migration import (
-    ExtentPlacement,
-    as_placed_by,
-    gone_for_good,
-    left_behind,
-    standing_of,
-)
 from objstore.replication.parallel import in_parallel
 from objstore.replication.repair import BLOCKS_AT_ONCE, BlockRepair
 from objstore.replication.scheme import (
     COPIED_BYTES_MAX,
     SMALL_BYTES_MAX,
+)
+from objstore.replication.shard_migration import (
+    ExtentPlacement,
+    as_placed_by,
+    gone_for_good,
+    left_behind,
+    standing_of,
 )
 from objstore.replication.upload import CopySource
 from objstore.runtime.tasks import gather

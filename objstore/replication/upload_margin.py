@@ -22,15 +22,15 @@ from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
 from objstore.replication.coding import shard_bytes
-from objstore.replication.domains import count_by_node
+from objstore.replication.failure_domains import count_by_node
 from objstore.replication.locations import block_id, located, shard_ids
-from objstore.replication.migration import as_placed_by, gone_for_good
 from objstore.replication.parallel import in_parallel
 from objstore.replication.repair import BLOCKS_AT_ONCE
+from objstore.replication.shard_migration import as_placed_by, gone_for_good
 from objstore.replication.store import DataStore
 from objstore.runtime.tasks import gather
 from objstore.storage.format import PREFIX_BYTES, ShardId
-from objstore.storage.headroom import default_reserve_bytes
+from objstore.storage.free_space_reserve import default_reserve_bytes
 
 __all__ = ["MarginReached", "UploadMargin"]
 

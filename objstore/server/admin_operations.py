@@ -41,9 +41,9 @@ from objstore.server.health import HealthMonitor
 from objstore.server.jobs import restore_windows
 from objstore.server.request_path import RequestPath
 from objstore.server.setup import setup_runner
+from objstore.service.bucket_replication.imports import ImportReports
 from objstore.service.compression.savings import Surveyor
 from objstore.service.events.failed_events import FailedEvents
-from objstore.service.replicas.imports import ImportReports
 
 __all__ = ["store_operations"]
 

@@ -21,11 +21,11 @@ from objstore.jobs.security.key_monitor import KeyMonitor
 from objstore.model.instant import Clock, Instant
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
+from objstore.server.free_space_reporting import watch_space
 from objstore.server.health import HealthMonitor, backup_monitor
 from objstore.server.initial_buckets import BucketDirectories
 from objstore.server.jobs import node_jobs, open_scrub
 from objstore.server.request_path import Mode, Process, RequestPath
-from objstore.server.space import watch_space
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup

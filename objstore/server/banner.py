@@ -21,8 +21,8 @@ from objstore.config.addresses import ANY_HOST, Address, parse_address
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import ListenSettings, Settings
 from objstore.model.instant import Instant
+from objstore.server.banner_shells import usual_shell
 from objstore.server.http.tls import is_trusted
-from objstore.server.shells import usual_shell
 
 __all__ = ["banner", "console_url", "endpoint_url", "ready_event"]
 

@@ -43,13 +43,13 @@ from objstore.observability.metrics import Gauge
 from objstore.replication.upload_margin import UploadMargin
 from objstore.server.backends.interface import Backend
 from objstore.server.gateway.build import object_delivery
-from objstore.server.healing import healing_jobs
+from objstore.server.healing_jobs import healing_jobs
 from objstore.server.request_path import RequestPath
+from objstore.service.bucket_replication.imports import ImportReports
 from objstore.service.compression.rewrite import BodyCompressor
 from objstore.service.pitr.capacity import RestoreCapacity
 from objstore.service.pitr.master_keys import MasterKeyCheck
 from objstore.service.pitr.window import RestoreWindows
-from objstore.service.replicas.imports import ImportReports
 from objstore.service.snapshots.transitions import keeps_snapshots
 
 if TYPE_CHECKING:

@@ -33,8 +33,8 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
-from objstore.drive_management.monitoring.judge import DriveJudge
 from objstore.drive_management.monitoring.sleep import DriveSleep
+from objstore.drive_management.monitoring.slow_drive_detection import DriveJudge
 from objstore.jobs.healing.repair import Repairer
 from objstore.jobs.job import Job
 from objstore.jobs.monitoring.clock_guard import TRUSTED_TIME, ClockGuard
@@ -272,7 +272,7 @@ async def _open_backend(process: Process, settings: Settings) -> Backend:
 async def _record_program() -> None:
     """Record the running program during a slow start, before an upgrade can replace it. After a quick start, the workers do."""
     await asyncio.sleep(_QUICK_START_S)
-    from objstore.server.workers.program import running
+    from objstore.server.workers.upgrade_detection import running
 
     await asyncio.to_thread(running)
 

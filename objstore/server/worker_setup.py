@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from objstore.drive_management.published import published_directories
+from objstore.drive_management.drive_list import published_directories
 from objstore.replication.locations import DamageReport
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import Process, RequestPath
-from objstore.server.workers.announcements import register_announcements
 from objstore.server.workers.damage_reports import register_damage_reports
 from objstore.server.workers.denials import gather_from_workers
 from objstore.server.workers.full_drives import DRIVE_FULL, on_drive_full
 from objstore.server.workers.group import WorkerGroup
 from objstore.server.workers.issuer_keys import serve_issuer_keys
 from objstore.server.workers.messages import Assignment
+from objstore.server.workers.quota_announcements import register_announcements
 from objstore.server.workers.supervisor import WorkerSetup
 from objstore.server.workers.trace_polls import trace_workers
 

@@ -28,7 +28,7 @@ import apsw
 
 from objstore.model.limits import MIB
 from objstore.operating_system import machine
-from objstore.sqlite.file import descriptors_of
+from objstore.sqlite.opening import descriptors_of
 from objstore.sqlite.wal_index import IN_MEMORY
 
 __all__ = ["FreePages", "free_blocks"]

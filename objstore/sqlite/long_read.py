@@ -12,7 +12,7 @@ from typing import Final
 import apsw
 
 from objstore.model.limits import MIB
-from objstore.sqlite.file import wal_size_bytes
+from objstore.sqlite.opening import wal_size_bytes
 
 __all__ = ["LongReadStopped", "long_read"]
 

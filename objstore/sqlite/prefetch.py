@@ -14,7 +14,7 @@ from typing import Final
 import apsw
 
 from objstore.model.limits import MIB
-from objstore.operating_system.cgroups import spare_memory_bytes
+from objstore.operating_system.cgroup_limits import spare_memory_bytes
 from objstore.sqlite.btree_pages import PARSE_ERRORS, children_of
 from objstore.sqlite.overlay import overlaid, vfs_of
 from objstore.sqlite.python_vfs import PythonVfs

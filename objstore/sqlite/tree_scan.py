@@ -23,7 +23,7 @@ from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 import apsw
 
 from objstore.sqlite.btree_pages import PARSE_ERRORS, Cell, Layout, Row, parse_page
-from objstore.sqlite.page_file import PageFile
+from objstore.sqlite.direct_page_reads import PageFile
 
 __all__ = ["FIRST_KEY", "LAST_KEY", "Found", "Gap", "Key", "Subtree", "TreeScan", "Wanted"]
 

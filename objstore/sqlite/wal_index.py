@@ -4,7 +4,8 @@ Some filesystems have no shared memory maps. On a full copy-on-write filesystem,
 a shared folder of a virtual machine, neither the maps nor the locks that guard them are reliable.
 
 The index holds no data, because the first process that opens it rebuilds it from the WAL. So it can be anywhere, if all
-processes use the same one. They verify that by their locks. One that has another `/dev/shm` gets the index from `index_socket`.
+processes use the same one. They verify that by their locks. One that has another `/dev/shm` gets the index from
+`wal_index_socket`.
 
 SQLite has no setting for the place. But it appends `-shm` to the path of a process's first connection to a file, and shares that
 descriptor among the later ones. So a short-lived *anchor* connection opens the database and the WAL through a symbolic link to
@@ -37,7 +38,7 @@ import apsw
 from objstore.operating_system import machine
 from objstore.operating_system.free_space import NO_ROOM
 from objstore.operating_system.machine.filesystems import shared_folder_type
-from objstore.sqlite.index_socket import offer_index, offered_indexes, remove_sockets
+from objstore.sqlite.wal_index_socket import offer_index, offered_indexes, remove_sockets
 
 __all__ = [
     "INDEX_BYTES",

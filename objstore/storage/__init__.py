@@ -5,11 +5,16 @@ which of them are in service.
 """
 
 from objstore.storage.aligned import BUFFERS, AlignedBuffers
+from objstore.storage.atomic_files import (
+    create_directory,
+    create_file,
+    replace_file,
+    sync_directory,
+)
 from objstore.storage.drive import Drive, DriveIdentity, DriveUsage, TrashReport
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.layout import format_drive, read_identity
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
-from objstore.storage.publish import create_directory, create_file, replace_file, sync_directory
 
 __all__ = [
     "BUFFERS",

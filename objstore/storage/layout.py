@@ -9,7 +9,7 @@
     cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys
     shards/00 .. ff/       shard files under their names
     tmp/                   incomplete files on filesystems without O_TMPFILE; emptied at startup
-    tmp/heartbeat          shows that the drive is in use, where locks cannot be trusted (`heartbeat`)
+    tmp/heartbeat          shows that the drive is in use, where locks cannot be trusted (`heartbeat_file`)
     tmp/origins/           links to the files of healed copies, by their origin (`origins`)
     tmp/sweep/             the references that an unfinished sweep has collected
     trash/                 deleted shards, in folders by the time of the delete (`trash`)
@@ -45,10 +45,15 @@ from objstore.model.names import DriveId, is_bucket_name
 from objstore.model.system_entries import is_sidecar, is_system_entry
 from objstore.operating_system import machine
 from objstore.operating_system.hung_directories import HANGS, hangs
+from objstore.storage.atomic_files import (
+    create_directory,
+    create_file,
+    replace_file,
+    sync_directory,
+)
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.format import DIRECTORIES_COUNT, ShardId, directory_name
-from objstore.storage.publish import create_directory, create_file, replace_file, sync_directory
-from objstore.storage.system import SYSTEM, System
+from objstore.storage.system_calls import SYSTEM, System
 
 __all__ = [
     "BOOTSTRAP_NAME",

@@ -18,7 +18,7 @@ from objstore.storage.format import PREFIX_BYTES, NewShard, ShardId, encode_pref
 from objstore.storage.new_files import NewFiles
 from objstore.storage.open_shards import OpenShards, read_once
 from objstore.storage.origins import Origins
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 __all__ = ["Naming"]
 

@@ -14,10 +14,10 @@ from objstore.model.limits import KIB
 from objstore.operating_system import machine
 from objstore.operating_system.machine.filesystems import is_copy_on_write, is_zfs, syncs_as_a_whole
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
+from objstore.storage.atomic_files import give_name
 from objstore.storage.format import Buffer
 from objstore.storage.layout import TMP_NAME
-from objstore.storage.publish import give_name
-from objstore.storage.system import NO_LINKS, System
+from objstore.storage.system_calls import NO_LINKS, System
 
 __all__ = ["NO_DIRECT_IO", "NewFiles"]
 

@@ -13,8 +13,8 @@ import msgspec
 import xxhash
 
 from objstore.model.names import NodeId
+from objstore.storage.atomic_files import replace_file
 from objstore.storage.layout import NODE_NAME
-from objstore.storage.publish import replace_file
 
 __all__ = ["read_node", "write_node"]
 

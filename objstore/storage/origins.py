@@ -19,7 +19,7 @@ from typing import Final
 
 from objstore.storage.format import DIRECTORIES_COUNT, ShardId, parse_name
 from objstore.storage.layout import ORIGINS_NAME, files_in, origin_entry, remove_folder, shard_path
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 __all__ = ["Origins"]
 

@@ -42,15 +42,15 @@ from objstore.storage.drive import (
     ShardRequest,
     TrashReport,
 )
-from objstore.storage.flow import Flow
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
-from objstore.storage.heartbeat import Heartbeat, clear_heartbeat, is_beating
+from objstore.storage.heartbeat_file import Heartbeat, clear_heartbeat, is_beating
+from objstore.storage.latency import Flow
 from objstore.storage.layout import IDENTITY_NAME, complete_drive, read_identity
 from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import SYSTEM, System
+from objstore.storage.slow_drive_rules import DriveReport
+from objstore.storage.system_calls import SYSTEM, System
 from objstore.storage.trash_lock import lock_for_purge
-from objstore.storage.verdict import DriveReport
 from objstore.storage.volume_probe import NO_LOCKS, probe_volume
 
 __all__ = ["DriveSettings", "PosixDrive", "is_served"]

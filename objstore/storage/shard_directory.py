@@ -48,6 +48,7 @@ from objstore.model.names import DriveId
 from objstore.model.system_entries import is_system_entry
 from objstore.operating_system import machine
 from objstore.operating_system.free_space import NO_ROOM
+from objstore.storage.atomic_files import sync_directory
 from objstore.storage.batch_reads import read_batch
 from objstore.storage.direct_reads import DirectReads
 from objstore.storage.drive import Depth, DriveUsage, NamePage, Reading, ShardLink, ShardRequest
@@ -78,10 +79,9 @@ from objstore.storage.open_shards import (
     OpenShards,
     read_prefix,
 )
-from objstore.storage.publish import sync_directory
 from objstore.storage.read_history import ReadHistory
 from objstore.storage.space_guard import SpaceGuard
-from objstore.storage.system import FAILURES, NO_LINKS, System
+from objstore.storage.system_calls import FAILURES, NO_LINKS, System
 from objstore.storage.trash import Trash, trash_paths
 
 __all__ = ["ShardDirectory"]

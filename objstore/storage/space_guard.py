@@ -16,7 +16,7 @@ from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
 from objstore.operating_system.free_space import EXHAUSTED, note_exhausted
 from objstore.storage.drive import DriveUsage
-from objstore.storage.headroom import full_error, usage_of
+from objstore.storage.free_space_reserve import full_error, usage_of
 from objstore.storage.trash import Trash
 
 __all__ = ["SpaceGuard"]

@@ -17,8 +17,8 @@ import msgspec
 import xxhash
 
 from objstore.model.names import DriveId
+from objstore.storage.atomic_files import replace_file
 from objstore.storage.layout import IDENTITY_NAME, MARK_NAME
-from objstore.storage.publish import replace_file
 
 __all__ = ["MARK_FORMAT", "StoreMark", "read_mark", "write_mark"]
 

@@ -6,7 +6,7 @@ import threading
 from time import perf_counter
 
 from objstore.model.reports.histogram import Histogram
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 __all__ = ["TimedSystem"]
 

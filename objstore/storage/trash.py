@@ -22,7 +22,7 @@ from objstore.model.instant import Instant
 from objstore.operating_system import machine
 from objstore.storage.layout import TRASH_NAME, files_in, remove_folder
 from objstore.storage.origins import Origins
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 __all__ = ["DATED_NAME", "Trash", "trash_paths"]
 

@@ -18,7 +18,7 @@ from objstore.operating_system.machine.filesystems import (
 )
 from objstore.sqlite.wal_index import IN_MEMORY, WITHOUT_LOCKS
 from objstore.storage.layout import PROBE_NAME, TMP_NAME
-from objstore.storage.system import NO_LINKS
+from objstore.storage.system_calls import NO_LINKS
 
 __all__ = ["MANDATORY_LOCKS", "NO_LOCKS", "check_locks", "probe_volume", "volume_notices"]
 

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.system(long=True)
 
 COUNT = 40
 BODY = Random(1).randbytes(150_000)
-TUNED = {"objstore.metadata.sqlite.reference_pages.ROWS_MIN": 1}
+TUNED = {"objstore.metadata.sqlite.reference_scan_by_page.ROWS_MIN": 1}
 
 
 def test_each_release_rebuilds_a_drive_of_the_other(etcd_program, tmp_path):

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
@@ -23,8 +24,7 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     SetVersioning,
 )
-from objstore.metadata.stores import CatalogStore
-from objstore.metadata.workers.replicas import WorkerReplicas
+from objstore.metadata.workers.replicated_catalog import WorkerReplicas
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import RemoteStore, register_replica_writer, register_writer
 from objstore.model.errors import (

@@ -9,7 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from objstore.integrity.scrub import calls, files, rows
-from objstore.metadata.sqlite import superseded
+from objstore.metadata.sqlite import superseded_damage as superseded
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.row_verifier import TABLES

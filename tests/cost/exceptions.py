@@ -37,7 +37,7 @@ NOT_RUN = {
     "metadata.sqlite.statements.SELECT_OF_SIZE": _DAMAGED,
     "metadata.sqlite.statements.REMOVE_REPAIR_OF_": _DAMAGED,
     "metadata.sqlite.statements.SELECT_BUCKET_UPLOADS": "From feature level 4, `PurgeShard` aborts the uploads in batches.",
-    "metadata.sqlite.reference_pages._BUCKET": "It reads the rows of bucket partitions.",
+    "metadata.sqlite.reference_scan_by_page._BUCKET": "It reads the rows of bucket partitions.",
     "metadata.sqlite.read_ahead._ROWS": "It reads the row of one bucket partition.",
     "metadata.sqlite.read_ahead._INLINE": "It reads 24 rows by their primary key.",
     "metadata.sqlite.partition_rows._INLINE": "It reads one row by its primary key.",

@@ -6,9 +6,9 @@ import asyncio
 import sys
 from pathlib import Path
 
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.state_machine.commands import OpenShard
-from objstore.metadata.stores import CatalogStore
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 

@@ -13,11 +13,11 @@ from pathlib import Path
 import apsw
 import pytest
 
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import OpenShard
-from objstore.metadata.stores import CatalogStore
 from objstore.metadata.unreplicated import writer as log_driver
 from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.errors import DriveUnavailable, StorageFull

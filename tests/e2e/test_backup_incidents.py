@@ -20,7 +20,7 @@ from objstore.model.startup import StartupError
 from objstore.operating_system.clock import SystemClock
 from objstore.storage.layout import read_identity
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 from objstore.storage.trash import Trash
 from tests.kit.catalogues.tiny_stores import TinyServer
 

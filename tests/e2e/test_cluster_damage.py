@@ -10,9 +10,9 @@ import apsw
 import pytest
 
 from objstore.backup.creating import remote_cluster
-from objstore.metadata.nodes import copy_sources
+from objstore.metadata.nodes import discard_check as copy_sources
 from objstore.metadata.partitioning import partition_of
-from objstore.metadata.replicas.hosting.trust import ReplicaTrust
+from objstore.metadata.replicas.hosting.damaged_replicas import ReplicaTrust
 from objstore.metadata.sqlite.file import open_catalog_reader
 from tests.kit.machines.corruptions import catalog_rows, damage_row
 from tests.model.client import ROOT

@@ -10,7 +10,7 @@ import pytest
 
 from objstore.metadata.sqlite.file import HARD_DISK_PAGE_BYTES, open_catalog_reader
 from objstore.model.errors import UnknownFormat
-from objstore.sqlite.file import PAGE_BYTES
+from objstore.sqlite.opening import PAGE_BYTES
 from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import MixedCluster

@@ -315,7 +315,7 @@ OPENING = """
 import sys
 from pathlib import Path
 import apsw
-from objstore.sqlite.file import open_writer
+from objstore.sqlite.opening import open_writer
 try:
     open_writer(Path(sys.argv[1]), application_id=7, cache_kib=1024)
 except apsw.FullError:

@@ -46,7 +46,7 @@ mkdir -p "$0"; mount --no-canonicalize --rbind . "$0"; cd /; TMPDIR="$0" exec "$
 """Runs a command with its own /dev/shm. The first argument is a directory that stays visible."""
 HOLD = """
 import pathlib, sys
-from objstore.sqlite.file import open_reader
+from objstore.sqlite.opening import open_reader
 reader = open_reader(pathlib.Path(sys.argv[1]), cache_kib=64)
 print(version := reader.pragma("data_version"), flush=True)
 sys.stdin.read()

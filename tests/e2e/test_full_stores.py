@@ -11,7 +11,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from objstore.model.limits import MIB
-from objstore.storage.headroom import usage_of
+from objstore.storage.free_space_reserve import usage_of
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import MixedCluster, http_get
 from tests.kit.waiting import wait_until

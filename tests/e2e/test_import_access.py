@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from objstore.api.minio.encryption import derive_key, encrypt
+from objstore.api.minio.body_encryption import derive_key, encrypt
 from objstore.importer.options import ImportOptions, Location
 from objstore.importer.report import Report
 from objstore.importer.run import run_import

@@ -12,7 +12,7 @@ from pathlib import Path
 import boto3
 import pytest
 
-from objstore.api.minio.encryption import derive_key, encrypt
+from objstore.api.minio.body_encryption import derive_key, encrypt
 from objstore.importer.iam_export import read_export
 from objstore.importer.iam_policies import grants, is_stock
 from objstore.importer.minio.configuration import bucket_documents

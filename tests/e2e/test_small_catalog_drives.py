@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from objstore.model.limits import MIB
-from objstore.storage.headroom import usage_of
+from objstore.storage.free_space_reserve import usage_of
 from tests.kit.machines.coded_cluster import BUCKET
 from tests.kit.machines.layouts import SMALL
 from tests.kit.machines.loop_drives import LoopDrives

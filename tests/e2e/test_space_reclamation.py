@@ -8,7 +8,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from objstore.model.limits import MIB
-from objstore.storage.headroom import usage_of
+from objstore.storage.free_space_reserve import usage_of
 from objstore.testing import S3Server
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.waiting import wait_until

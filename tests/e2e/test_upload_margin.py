@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from objstore.model.limits import MIB
-from objstore.storage.headroom import usage_of
+from objstore.storage.free_space_reserve import usage_of
 from tests.e2e.test_full_stores import BUCKET, FullStore
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import http_get

@@ -29,7 +29,8 @@ import xxhash
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.replication.verify import decode_position
-from objstore.api.minio import encryption, remote_targets
+from objstore.api.minio import body_encryption as encryption
+from objstore.api.minio import remote_targets
 from objstore.api.minio.config_compression import changed_setting
 from objstore.api.minio.config_line import ConfigLine
 from objstore.api.minio.config_targets import changed_target
@@ -175,7 +176,7 @@ from objstore.setup.bucket_settings import SETTINGS, show_settings
 from objstore.setup.file import Setup, SetupError, decode_setup, parse_setup
 from objstore.setup.problems import Problems
 from objstore.sqlite import btree_pages
-from objstore.sqlite.page_file import PageFile
+from objstore.sqlite.direct_page_reads import PageFile
 from objstore.sqlite.tree_scan import Found, Gap, TreeScan, Wanted
 
 __all__ = ["PARSERS"]

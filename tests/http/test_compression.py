@@ -21,7 +21,7 @@ from objstore.integrity.store_check import check_store
 from objstore.jobs.buckets import compress
 from objstore.model.errors import DriveUnavailable
 from objstore.model.limits import KIB, MIB
-from objstore.replication import layouts
+from objstore.replication import erasure_code_choice as layouts
 from objstore.replication.scheme import Schemes, scheme_for, schemes_of
 from objstore.service.compression import savings
 from objstore.service.compression.rewrite import BodyCompressor

@@ -12,7 +12,7 @@ import pytest
 from objstore.drive_management.monitoring.space_meter import SpaceMeter
 from objstore.integrity.store_check import check_store
 from objstore.jobs.cleanup.sweep import Sweeper
-from objstore.metadata.sqlite.reference_pages import ReferencePages
+from objstore.metadata.sqlite.reference_scan_by_page import ReferencePages
 from objstore.model.names import origin_of
 from objstore.operating_system import machine
 from objstore.storage.shard_directory import ShardDirectory
@@ -34,7 +34,7 @@ async def fill(web):
 def test_a_sweep_that_reads_pages_removes_only_orphans(tmp_path, monkeypatch, count):
     require("descriptors")
     monkeypatch.setattr("objstore.jobs.cleanup.sweep._DUTY_PERCENT", 100)
-    monkeypatch.setattr("objstore.metadata.sqlite.reference_pages.ROWS_MIN", 1)
+    monkeypatch.setattr("objstore.metadata.sqlite.reference_scan_by_page.ROWS_MIN", 1)
     directories, found, step = [tmp_path / str(n) for n in range(count)], [], ReferencePages.step
 
     def counted(pages):

@@ -15,7 +15,7 @@ from objstore.jobs.healing import engine as healing
 from objstore.jobs.healing import sorted_extents
 from objstore.jobs.healing.partition_walk import PartitionWalk
 from objstore.jobs.healing.rebuild import marked_for_rebuild
-from objstore.metadata.sqlite import reference_pages
+from objstore.metadata.sqlite import reference_scan_by_page as reference_pages
 from objstore.replication.drive_batches import DriveBatches
 from objstore.storage.posix_drive import PosixDrive
 from tests.http.conftest import Clock

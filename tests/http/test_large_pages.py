@@ -15,7 +15,7 @@ from objstore.cluster.feature_level import NEW_CLUSTER_KEY, FeatureGate
 from objstore.integrity.store_check import check_store
 from objstore.metadata.sqlite import file
 from objstore.model.features import LARGE_PAGES
-from objstore.sqlite.file import PAGE_BYTES
+from objstore.sqlite.opening import PAGE_BYTES
 from tests.http.conftest import open_web
 
 BODIES = {f"/box/{number}": b"%d " % number * 1_000 for number in range(40)}

@@ -22,7 +22,7 @@ from objstore.model.instant import Instant
 from objstore.model.objects import Misplaced
 from objstore.operating_system.clock import SystemClock
 from objstore.replication.linking import link_extents
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 from tests.http.conftest import open_web
 from tests.http.test_space_on_disk import parts_of
 from tests.kit.clients.in_process import InProcess, in_process

@@ -11,7 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from objstore.api.minio import app
-from objstore.api.minio.store import describe_servers
+from objstore.api.minio.quota_and_status import describe_servers
 from objstore.s3.syntax.dates import iso_date
 from tests.kit.clients.actor import Actor, open_link
 from tests.kit.clients.minio_admin import SECRET, Admin, allow, cheap_key, deny, policy

@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from objstore.api.minio import app, encryption
+from objstore.api.minio import app
+from objstore.api.minio import body_encryption as encryption
 from objstore.api.minio.config_line import ConfigLine
 from objstore.api.minio.config_targets import changed_target, shown_line
 from objstore.model.errors import InvalidArgument

@@ -12,7 +12,7 @@ from objstore.drive_management.monitoring import space_meter
 from objstore.jobs.cleanup.gc import TrashPurger
 from objstore.model.limits import MIB
 from objstore.operating_system.free_space import Space
-from objstore.storage import headroom
+from objstore.storage import free_space_reserve as headroom
 from tests.http.test_space_on_disk import parts_of
 from tests.kit.clients.browser import Browser
 from tests.kit.waiting import until

@@ -27,10 +27,10 @@ from objstore.integrity.scrub.local import LocalScrub
 from objstore.integrity.scrub.state import read_state
 from objstore.integrity.store_check import check_store
 from objstore.metadata.sqlite.file import FORMAT, open_catalog_writer
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.errors import StorageFull
 from objstore.model.objects import Extent, Scheme
-from objstore.sqlite.format import extend
+from objstore.sqlite.format_versions import extend
 from objstore.storage import shard_directory
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES
 from objstore.storage.posix_drive import PosixDrive

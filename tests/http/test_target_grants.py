@@ -144,7 +144,9 @@ def test_a_rule_without_an_author_keeps_working_but_cannot_be_extended(story, mo
         tenant = await new_account(root)
         await link.create(tenant)
         with monkeypatch.context() as older_release:
-            older_release.setattr("objstore.service.replicas.rules._stored", lambda *_: ())
+            older_release.setattr(
+                "objstore.service.bucket_replication.rules._stored", lambda *_: ()
+            )
             await link.save(root, "a/")
         assert await link.save(tenant, "a/") == 200
         assert await link.save(tenant, "a/", "b/") == 403
@@ -156,7 +158,9 @@ def test_rules_of_an_older_release_keep_its_feature_level_until_they_are_saved(s
     async def _(link, root):
         deletes = "<DeleteReplication><Status>Enabled</Status></DeleteReplication>"
         with monkeypatch.context() as older_release:
-            older_release.setattr("objstore.service.replicas.rules._stored", lambda *_: ())
+            older_release.setattr(
+                "objstore.service.bucket_replication.rules._stored", lambda *_: ()
+            )
             assert await link.save(root, more=deletes) == 200
         assert await link.copies("k") == {"k"}
         version_id = link.far.s3.head_object(Bucket=link.bucket, Key="k")["VersionId"]

@@ -35,7 +35,7 @@ from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId
 from objstore.node_management.local.catalog import publisher
-from objstore.replication import publishing
+from objstore.replication import ring_publishing as publishing
 from objstore.replication.survival import catalog_survival
 from objstore.rpc.method import Method, Results
 from objstore.rpc.router import Router

@@ -9,10 +9,10 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.listing import Position, start_after, successor, walk
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.state_machine.commands import OpenShard, SetVersioning
-from objstore.metadata.stores import CatalogStore
 from objstore.model.objects import Versioning
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 

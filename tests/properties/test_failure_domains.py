@@ -9,7 +9,7 @@ from objstore.model.errors import DriveUnavailable
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.placement import Member, assign, count_domains, in_domains
 from objstore.replication.scheme import scheme_for, scheme_of_reduced, scheme_of_small
-from objstore.replication.write import BlockWrite
+from objstore.replication.write_quorum import BlockWrite
 
 GONE = DriveUnavailable("gone")
 CLUSTERS = st.lists(st.integers(1, 4), min_size=1, max_size=12)

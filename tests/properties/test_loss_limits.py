@@ -28,17 +28,18 @@ from objstore.health.fault_tolerance import Survey, ToleranceHandler
 from objstore.health.loss_limits import Voters
 from objstore.health.redundancy import RedundancyHandler
 from objstore.jobs.healing.rebuild import mark_for_rebuild
-from objstore.metadata.replicas.leadership.plan import to_demote
+from objstore.metadata.replicas.leadership.partition_plan import to_demote
 from objstore.model.drive_roles import role_of
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Extent
 from objstore.placement import Member, assign
-from objstore.replication import data_rings, layouts
-from objstore.replication.domains import is_safe
+from objstore.replication import data_rings
+from objstore.replication import erasure_code_choice as layouts
+from objstore.replication.failure_domains import is_safe
 from objstore.replication.locations import block_id
 from objstore.replication.quorums import Place
 from objstore.replication.scheme import schemes_of
-from objstore.replication.write import BlockWrite
+from objstore.replication.write_quorum import BlockWrite
 from objstore.storage.offline_drive import OfflineDrive
 from tests.unit.health.test_redundancy import Room, no_etcd_missing
 

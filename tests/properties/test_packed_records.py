@@ -12,7 +12,7 @@ from objstore.metadata.sqlite.file import BASE_FORMAT, PACKED_FORMAT, open_catal
 from objstore.metadata.sqlite.image_stage import ImageStage, doomed
 from objstore.metadata.sqlite.packed_records import PACKED_TABLES, PackingPermit, unpacked
 from objstore.metadata.sqlite.partition_rows import read_slices
-from objstore.metadata.sqlite.reference_walk import read_references
+from objstore.metadata.sqlite.reference_scan_by_key import read_references
 from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.metadata.state_machine.commands import (
@@ -31,7 +31,7 @@ from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import FeedSettings
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.objects import ExtentBody, Versioning
-from objstore.sqlite.format import format_of
+from objstore.sqlite.format_versions import format_of
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.digests import digest_of
 from tests.kit.replication_sites import prefix_rule

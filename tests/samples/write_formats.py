@@ -35,7 +35,7 @@ NOT_OUR_FORMATS = (
     "objstore.console.openid",
     "objstore.api.minio.",
     "objstore.api.scrapes",
-    "objstore.minio_takeover.process",
+    "objstore.minio_takeover.importer_process",
     "objstore.encryption.vault_client",
     "objstore.iam.oidc.issuer_keys",
     "objstore.iam.oidc.web_identity",

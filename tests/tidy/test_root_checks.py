@@ -9,7 +9,7 @@ USERS = {
     "reaches_all_accounts": {
         "admin/buckets/listing.py",
         "api/accessible_buckets.py",
-        "api/minio/store.py",
+        "api/minio/quota_and_status.py",
         "service/events/listeners.py",
     },
 }

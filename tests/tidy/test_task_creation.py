@@ -8,7 +8,9 @@ UNOWNED = re.compile(r"loop(\(\))?\.create_task\(|ensure_future\(|\bThread\(")
 ALLOWED = {
     "threads that may never return from a hung drive": ["operating_system/hung_directories"],
     "the supervisor": ["runtime/tasks"],
-    "a thread that retries after each error, and also runs in commands": ["sqlite/index_socket"],
+    "a thread that retries after each error, and also runs in commands": [
+        "sqlite/wal_index_socket"
+    ],
     "one call or request, whose caller receives the error": [
         "admin/api",
         "node_management/recovery/command",
@@ -39,7 +41,7 @@ ALLOWED = {
     ],
     "a thread whose failure takes its drive out of service": ["metadata/replicas/store"],
     "only at the start or the exit": ["observability/otel", "server/process/resource_limits"],
-    "a thread that ends a child process with its parent": ["minio_takeover/process"],
+    "a thread that ends a child process with its parent": ["minio_takeover/importer_process"],
     "a thread that ends a command whose directory hangs": ["cli/directories"],
     "the link to a test's process": ["testing/events", "testing/process/owner_link"],
 }

@@ -25,10 +25,10 @@ from objstore.s3.configurations.lifecycle import LIFECYCLE, parse_minimum_size
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle, parse_time
 from objstore.s3.syntax import xml
 from objstore.s3.syntax.dates import iso_date
+from objstore.service.bucket_replication.status import BucketReplicationService
 from objstore.service.buckets.lifecycle import LifecycleService
 from objstore.service.buckets.lifecycle_preview import Position, PreviewScan, Scope
 from objstore.service.registry import BucketRegistry
-from objstore.service.replicas.status import BucketReplicationService
 
 __all__ = ["LifecyclePreviews"]
 

@@ -11,7 +11,7 @@ from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.model.instant import Clock
 from objstore.model.reports.import_progress import TEXT_MAX, ImportProgress, ImportState
-from objstore.service.replicas.imports import ImportReports, ImportStatus
+from objstore.service.bucket_replication.imports import ImportReports, ImportStatus
 
 __all__ = ["ImportList", "ImportName", "ImportReport", "import_operations"]
 

@@ -19,9 +19,9 @@ from objstore.model.buckets.replication import Failure, Progress, consumer_name,
 from objstore.model.buckets.warehouse import ICEBERG_CATALOG_KEY, is_warehouse
 from objstore.model.instant import MS_PER_SECOND
 from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.service.bucket_replication.rules import ReplicationRules
 from objstore.service.events.change_log import consumer_statuses, log_ends
 from objstore.service.registry import BucketRegistry
-from objstore.service.replicas.rules import ReplicationRules
 from objstore.service.targets.grants import replication_denial
 from objstore.service.targets.registry import TargetRegistry
 

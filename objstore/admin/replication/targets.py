@@ -18,9 +18,9 @@ from objstore.model.errors import NoSuchBucket
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord
 from objstore.model.targets import KINDS, Target
+from objstore.service.bucket_replication.rules import ReplicationRules
 from objstore.service.events.failed_events import FailedEvents
 from objstore.service.registry import BucketRegistry
-from objstore.service.replicas.rules import ReplicationRules
 from objstore.service.targets.checks import probe_target, target_problem
 from objstore.service.targets.registry import TargetRegistry, is_granted, serves
 

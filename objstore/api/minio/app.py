@@ -21,17 +21,17 @@ from objstore.api.minio import (
     policies,
     remote_targets,
     service_accounts,
-    store,
     trace,
     users,
 )
+from objstore.api.minio import quota_and_status as store
+from objstore.api.minio.body_encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.api.minio.declined import (
     declined,
     fail_download,
     is_registration_check,
     needs_failed_download,
 )
-from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.api.minio.request import AdminError, AdminRequest, Backend, Route
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import read_body

@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple
 
 from objstore.api.minio import config_compression, config_targets
 from objstore.api.minio.config_line import ConfigLine
+from objstore.api.minio.quota_and_status import node_states
 from objstore.api.minio.request import AdminError, AdminRequest, Route
-from objstore.api.minio.store import node_states
 from objstore.config.minio.classification import Effect, rule_for
 from objstore.config.minio.notify import NOTIFY_KINDS
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
+from objstore.api.minio.quota_and_status import authorized_bucket, may_on_store
 from objstore.api.minio.request import AdminError, AdminRequest, Route
-from objstore.api.minio.store import authorized_bucket, may_on_store
 from objstore.iam.errors import Denied, ValidationError
 from objstore.model.buckets.replication import consumer_name
 from objstore.model.host_id import is_same_store

@@ -22,9 +22,9 @@ from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
 from objstore.policy.decision import decide
 from objstore.service.access.identities import ROOT
+from objstore.service.bucket_replication.rules import ReplicationRules
 from objstore.service.object_data.compression_policy import CompressionPolicy
 from objstore.service.registry import BucketRegistry
-from objstore.service.replicas.rules import ReplicationRules
 from objstore.service.targets.registry import TargetRegistry
 
 __all__ = ["AdminError", "AdminRequest", "Backend", "Route", "is_enabled", "not_found"]

@@ -25,8 +25,8 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import Slice, read_slices
 from objstore.model.names import PartitionId
 from objstore.operating_system import machine
-from objstore.sqlite.file import PAGE_BYTES
 from objstore.sqlite.free_pages import free_blocks
+from objstore.sqlite.opening import PAGE_BYTES
 
 __all__ = ["pack_pages", "pack_rows", "packed_bytes", "unpack_pages", "unpack_rows"]
 

@@ -31,7 +31,7 @@ from objstore.model.versioned import RecordCodec
 from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign
 from objstore.replication.data_rings import DataRings
 from objstore.service.registry import BUCKETS, configuration_prefix
-from objstore.storage.publish import replace_file
+from objstore.storage.atomic_files import replace_file
 
 __all__ = [
     "KEY_LOST",

@@ -36,7 +36,7 @@ from objstore.model.startup import StartupError
 from objstore.operating_system import machine
 from objstore.operating_system.machine import ThreadPool, give_back
 from objstore.service.registry import BUCKETS
-from objstore.sqlite.file import PAGE_BYTES, open_private, open_reader
+from objstore.sqlite.opening import PAGE_BYTES, open_private, open_reader
 
 __all__ = ["IF_LOST", "Copied", "Replica", "copy_databases", "is_one_moment"]
 

@@ -20,7 +20,7 @@ from objstore.backup.creating.folder import Backup, Request, backup_errors, writ
 from objstore.backup.creating.one_copy import Cut, take_one_copy
 from objstore.backup.progress import CatalogProgress, counter, ignore
 from objstore.backup.shards.block_layout import BlockRead
-from objstore.drive_management.cluster_drives import ClusterDrives
+from objstore.drive_management.remote_drives import ClusterDrives
 from objstore.model.names import PartitionId
 from objstore.model.objects import Extent
 from objstore.replication.block_reader import BlockReader

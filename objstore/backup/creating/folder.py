@@ -41,8 +41,8 @@ from objstore.model.startup import StartupError
 from objstore.model.system_entries import is_system_entry
 from objstore.operating_system import machine
 from objstore.operating_system.clock import SystemClock
+from objstore.storage.atomic_files import sync_directory
 from objstore.storage.layout import is_own_name
-from objstore.storage.publish import sync_directory
 from objstore.storage.trash_lock import lock_folder
 from objstore.storage.volume_probe import check_locks
 

@@ -23,12 +23,19 @@ from objstore.cluster.peers.peer import Peer
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.root_keys import root_key_files
-from objstore.drive_management.cluster_drives import ClusterDrives
 from objstore.drive_management.last_backup import bounded
-from objstore.etcd.recovery.backup import SavedControl, decode_saved
+from objstore.drive_management.remote_drives import ClusterDrives
+from objstore.etcd.recovery.backup_file import SavedControl, decode_saved
 from objstore.etcd.recovery.rebuild import fetch_saved
 from objstore.health.backups import RECORD_BACKUP, RECORD_RESULT
-from objstore.metadata.nodes.export import CUT, EXPORT_PARTITION, HOLD, LED, RELEASE, ExportRequest
+from objstore.metadata.nodes.backup_export import (
+    CUT,
+    EXPORT_PARTITION,
+    HOLD,
+    LED,
+    RELEASE,
+    ExportRequest,
+)
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.model.reports.backup_result import BackupResult
@@ -134,7 +141,7 @@ class RemoteCluster:
         return False
 
     async def _read_cut(self, leaders: Sequence[Peer], spool: Spool) -> bool:
-        """Take a cut (`objstore.metadata.nodes.export`), and read all its files at once. Return whether that worked."""
+        """Take a cut (`objstore.metadata.nodes.backup_export`), and read all its files at once. Return whether that worked."""
         cut = os.urandom(8).hex()
         is_read = False
         spool.discard(*ALL_PARTITIONS)

@@ -31,8 +31,8 @@ from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE
 from objstore.model.errors import DriveUnavailable
 from objstore.model.startup import StartupError
 from objstore.operating_system.hung_directories import responding
+from objstore.storage.atomic_files import replace_file
 from objstore.storage.layout import read_identity
-from objstore.storage.publish import replace_file
 
 __all__ = ["Metadata", "StoreDrives", "copy_metadata", "find_drives", "left_out"]
 

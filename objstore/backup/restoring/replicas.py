@@ -29,7 +29,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_writer
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
-from objstore.storage.publish import replace_file
+from objstore.storage.atomic_files import replace_file
 
 __all__ = ["repair_catalog", "repair_control", "repair_root_keys"]
 

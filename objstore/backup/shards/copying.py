@@ -28,7 +28,7 @@ from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.replication.coding import shard_bytes
 from objstore.replication.data_rings import DataRings
-from objstore.sqlite.file import NO_SPACE
+from objstore.sqlite.opening import NO_SPACE
 from objstore.storage.format import PREFIX_BYTES, NewShard, ShardId, encode_prefix
 from objstore.storage.layout import shard_path
 from objstore.storage.open_shards import verify_file

@@ -57,7 +57,7 @@ class SettingsFile:
         return () if found is None else found.groups()
 
     def write(self, settings: str) -> None:
-        from objstore.storage.publish import replace_file  # noqa: PLC0415 - `--help` does not need it
+        from objstore.storage.atomic_files import replace_file  # noqa: PLC0415 - `--help` does not need it
 
         text = merged_yaml(self._text, settings) if self._is_yaml else f"{settings}\n"
         try:

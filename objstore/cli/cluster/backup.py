@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from objstore.cli.cluster.connection import Given, dial_node
-from objstore.etcd.recovery.backup import SavedControl, decode_saved
+from objstore.etcd.recovery.backup_file import SavedControl, decode_saved
 from objstore.etcd.recovery.rebuild import fetch_saved
 from objstore.model.startup import StartupError
-from objstore.storage.publish import replace_file
+from objstore.storage.atomic_files import replace_file
 
 __all__ = [
     "save_control",

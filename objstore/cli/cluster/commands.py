@@ -473,7 +473,7 @@ def recover(
 @_on_node(changes=True)
 def resolve(target: _Node, *, keep: Literal["mirror", "etcd"] | None, is_json: bool) -> int:
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415
-    from objstore.etcd.recovery.repair import RESOLVE  # noqa: PLC0415
+    from objstore.etcd.recovery.rollback_repair import RESOLVE  # noqa: PLC0415
 
     if keep is not None:
         confirm(

@@ -13,7 +13,7 @@ import xxhash
 
 from objstore.cluster.control.store import Change, Item
 from objstore.model.errors import CorruptRecord, HistoryForgotten
-from objstore.sqlite.file import open_reader
+from objstore.sqlite.opening import open_reader
 
 __all__ = [
     "CACHE_KIB",

@@ -16,9 +16,9 @@ from objstore.cluster.control.reader import CACHE_KIB, digest_of, verified_chang
 from objstore.cluster.control.store import Change, Item
 from objstore.model.limits import MIB
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
-from objstore.sqlite.file import PAGE_BYTES, close_writer, open_writer, wal_size_bytes
-from objstore.sqlite.format import FileFormat, migrate
+from objstore.sqlite.format_versions import FileFormat, migrate
 from objstore.sqlite.full_errors import FullErrorTranslator
+from objstore.sqlite.opening import PAGE_BYTES, close_writer, open_writer, wal_size_bytes
 
 __all__ = [
     "FORMAT",

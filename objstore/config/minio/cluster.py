@@ -17,7 +17,7 @@ from objstore.config.addresses import ANY_HOST, Address
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.settings import AccessSettings
 from objstore.model.startup import StartupError
-from objstore.storage.publish import replace_file
+from objstore.storage.atomic_files import replace_file
 
 __all__ = ["derive_secret", "explaining_secret_errors", "find_local_node", "store_secret"]
 

@@ -37,7 +37,7 @@ from objstore.replication.data_rings import RingChange, update_ring, wanted_ring
 from objstore.replication.locations import Drives
 from objstore.replication.scheme import schemes_of
 from objstore.storage.drive import DriveUsage
-from objstore.storage.headroom import default_reserve_bytes
+from objstore.storage.free_space_reserve import default_reserve_bytes
 
 __all__ = ["DriveMarkOutJob"]
 

@@ -17,7 +17,7 @@ shards, its catalog and its copy of the control store.
 A drive's catalog is discarded only if the other drives hold all committed entries. Until they do, it is kept, and it serves
 requests while its drive is online.
 
-Slow and hung drives are the subject of `judge`.
+Slow and hung drives are the subject of `slow_drive_detection`.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from objstore.drive_management.failed_mount import FailedMount
 from objstore.drive_management.startup.discovery import is_filesystem, read_remote_control
 from objstore.drive_management.startup.labels import DriveLabel, misplacement, read_labels
 from objstore.jobs.healing.rebuild import mark_for_rebuild
-from objstore.metadata.replicas.hosting.trust import is_damage, is_failure
+from objstore.metadata.replicas.hosting.damaged_replicas import is_damage, is_failure
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.drive_roles import role_of
 from objstore.model.errors import DriveUnavailable, ObjstoreError
@@ -57,11 +57,11 @@ from objstore.operating_system.hung_directories import HANGS, await_filesystem, 
 from objstore.runtime import timeouts
 from objstore.runtime.tasks import shielded, supervise, until_tick
 from objstore.runtime.threads import ThreadCall, Threads
-from objstore.sqlite.file import NO_SPACE, descriptors_of
-from objstore.storage.headroom import usage_of
+from objstore.sqlite.opening import NO_SPACE, descriptors_of
+from objstore.storage.atomic_files import replace_file
+from objstore.storage.free_space_reserve import usage_of
 from objstore.storage.layout import IDENTITY_NAME, PROBE_NAME, SHARDS_NAME, TMP_NAME, read_identity
-from objstore.storage.publish import replace_file
-from objstore.storage.system import FAILURES
+from objstore.storage.system_calls import FAILURES
 
 __all__ = [
     "DriveMonitor",

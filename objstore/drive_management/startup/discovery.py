@@ -53,7 +53,7 @@ from objstore.operating_system.hung_directories import HANGS, attempt, reachable
 from objstore.operating_system.machine import user_name
 from objstore.operating_system.machine.mounts import read_mounts
 from objstore.placement import Ring
-from objstore.sqlite.file import OBSTACLES, forget_cached, open_reader
+from objstore.sqlite.opening import OBSTACLES, forget_cached, open_reader
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity

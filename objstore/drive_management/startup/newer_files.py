@@ -12,7 +12,7 @@ import msgspec
 from objstore.cluster.control import writer as control_file
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.sqlite import file as catalog_file
-from objstore.sqlite.file import forget_cached, open_reader
+from objstore.sqlite.opening import forget_cached, open_reader
 from objstore.storage.layout import IDENTITY_FORMATS, IDENTITY_NAME, MARK_NAME, NODE_NAME
 from objstore.storage.store_mark import MARK_FORMAT
 

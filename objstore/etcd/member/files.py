@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from objstore.etcd.initial_members import NodeAddress
 from objstore.operating_system import machine
-from objstore.sqlite.file import sync_directory
+from objstore.sqlite.opening import sync_directory
 
 __all__ = ["MemberFiles", "MemberSummary", "has_member_data", "read_fence", "write_fence"]
 

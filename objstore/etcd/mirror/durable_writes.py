@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from objstore.cluster.control.problems import UNCONFIRMED, public_error
-from objstore.etcd.mirror.directory import ControlDirectory
+from objstore.etcd.mirror.drive_placement import ControlDirectory
 from objstore.etcd.mirror.messages import Position
 from objstore.etcd.mirror.serving_leases import CONFIRM
 from objstore.model.errors import ObjstoreError

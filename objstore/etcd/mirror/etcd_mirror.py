@@ -51,8 +51,8 @@ from objstore.cluster.control.store import (
     Stamp,
 )
 from objstore.etcd.mirror.files import MirrorFiles
+from objstore.etcd.mirror.follow_rules import check_identity, shares_history
 from objstore.etcd.mirror.messages import Cursor, EtcdCall, Link, Position, Update
-from objstore.etcd.mirror.rules import check_identity, shares_history
 from objstore.model.errors import (
     CorruptRecord,
     HistoryForgotten,

@@ -38,7 +38,7 @@ from objstore.cluster.control.view import RENUMBERED, Write
 from objstore.cluster.nodes import NODES, REMOVED, NodeRecord, decode_node
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.etcd.mirror.messages import Position
-from objstore.etcd.mirror.sync import MirrorPeer
+from objstore.etcd.mirror.peer_sync import MirrorPeer
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method

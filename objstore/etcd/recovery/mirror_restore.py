@@ -16,10 +16,10 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.drive_management.startup.control_mirror import FOLDER
 from objstore.drive_management.startup.discovery import missing_mount
-from objstore.etcd.recovery.backup import SavedControl, decode_saved, restored_content
+from objstore.etcd.recovery.backup_file import SavedControl, decode_saved, restored_content
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.startup import StartupError
-from objstore.sqlite.file import OBSTACLES
+from objstore.sqlite.opening import OBSTACLES
 from objstore.storage.layout import IDENTITY_NAME
 
 __all__ = ["restore_copy"]

@@ -3,11 +3,11 @@
 The node that rebuilds etcd is the *founder*. The rebuilds of a cluster have increasing numbers, which the formats call
 `recoveries`. A node's *fence* is the highest such number that it knows, and it never uses an earlier etcd.
 
-    1. The founder claims all nodes, so that only one node rebuilds (`claims`).
+    1. The founder claims all nodes, so that only one node rebuilds (`rebuild_claims`).
     2. Every node raises its fence on all of its drives. It leaves the old etcd for good, and its mirror stops changing.
     3. The founder reads the newest mirror. All changes have one order, so that mirror contains all others.
     4. The founder starts an etcd with a single member.
-    5. The founder writes all items, the cluster ID last. Until then, no node replaces its mirror (`fill`).
+    5. The founder writes all items, the cluster ID last. Until then, no node replaces its mirror (`rebuild_fill`).
     6. The other nodes join one by one, as learners.
 
 An interrupted rebuild is repeated from the start, under a higher number. An external etcd skips steps 2 and 4, and is filled only
@@ -34,17 +34,17 @@ from objstore.cluster.nodes import NODES, decode_node
 from objstore.cluster.peers.peer import Peer
 from objstore.etcd.client.store import EtcdControlStore
 from objstore.etcd.member.files import MemberFiles
-from objstore.etcd.mirror.directory import ControlDirectory
+from objstore.etcd.mirror.drive_placement import ControlDirectory
 from objstore.etcd.mirror.messages import Position
-from objstore.etcd.recovery.backup import (
+from objstore.etcd.recovery.backup_file import (
     RESTORED_KEY,
     SavedControl,
     decode_saved,
     encode_saved,
     recovered_content,
 )
-from objstore.etcd.recovery.claims import RebuildClaims
-from objstore.etcd.recovery.fill import fill_etcd
+from objstore.etcd.recovery.rebuild_claims import RebuildClaims
+from objstore.etcd.recovery.rebuild_fill import fill_etcd
 from objstore.etcd.recovery.rebuild_rules import Evidence, RecoveryState, check_operator_rebuild
 from objstore.model.errors import CorruptRecord, InvalidArgument, Unavailable
 from objstore.model.instant import Clock

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.api.minio import encryption as bodies
+from objstore.api.minio import body_encryption as bodies
 from objstore.config.volumes import MINIO_NAME
 from objstore.iam.errors import ValidationError
 from objstore.importer.listing import CUSTOMER_KEY

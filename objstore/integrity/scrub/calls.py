@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
@@ -200,7 +200,7 @@ READ_ROW: Final = SizedMethod[RowAddress, RowCopy]("scrub.read_row", _TIMEOUT_S)
 WRITE_ROW: Final = SizedMethod[RowPatch, bool]("scrub.write_row", _TIMEOUT_S)
 """Returns whether the row was overwritten."""
 IS_SUPERSEDED: Final = SizedMethod[SupersededRequest, bool]("scrub.is_superseded", _TIMEOUT_S)
-"""See `objstore.metadata.sqlite.superseded`."""
+"""See `objstore.metadata.sqlite.superseded_damage`."""
 SNAPSHOTS_OF: Final = SizedMethod[SupersededRequest, list[str]]("scrub.snapshots_of", _TIMEOUT_S)
 """Returns the bucket snapshots that hold a version."""
 REPLACE_FILE: Final = SizedMethod[DriveId, None]("scrub.replace_file", _TIMEOUT_S)

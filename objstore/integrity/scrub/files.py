@@ -8,14 +8,14 @@ from typing import Any, Final
 import apsw
 
 from objstore.integrity.scrub.calls import FileResult, PartitionSummary
-from objstore.metadata.replicas.hosting.trust import is_damage
+from objstore.metadata.replicas.hosting.damaged_replicas import is_damage
 from objstore.metadata.sqlite.row_verifier import verify_counters, verify_structure
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.operating_system import machine
-from objstore.operating_system.cgroups import spare_memory_bytes
-from objstore.sqlite.file import descriptors_of
+from objstore.operating_system.cgroup_limits import spare_memory_bytes
+from objstore.sqlite.opening import descriptors_of
 
 __all__ = ["check_range", "damage_cause", "summarize"]
 

@@ -1,7 +1,7 @@
 """The list of unrecoverable objects: one item of the control store for each, so that it survives restarts and elections.
 
-An entry moves to a second list when its damage is superseded (`objstore.metadata.sqlite.superseded`). That list raises no alarm.
-It only preserves the time at which the damage was found.
+An entry moves to a second list when its damage is superseded (`objstore.metadata.sqlite.superseded_damage`). That list raises no
+alarm. It only preserves the time at which the damage was found.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from objstore.cluster.control.keys import SUPERSEDED, UNRECOVERABLE
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.integrity.scrub.calls import RowPosition, Subject
 from objstore.metadata.sqlite.extent_owners import Owner
-from objstore.metadata.sqlite.superseded import DamageHistory
+from objstore.metadata.sqlite.superseded_damage import DamageHistory
 from objstore.model.errors import Corrupt
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, PartitionId

@@ -19,7 +19,7 @@ from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS, WRONG_INLINE_ID
-from objstore.metadata.sqlite.superseded import snapshots_of
+from objstore.metadata.sqlite.superseded_damage import snapshots_of
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import BucketId, DriveId
 from objstore.storage.layout import TMP_NAME

@@ -14,9 +14,9 @@ from objstore.integrity.scrub import calls
 from objstore.integrity.scrub.findings import SUPERSEDED, Finding, Findings, finding_id
 from objstore.integrity.scrub.nodes import Nodes, Survey
 from objstore.integrity.scrub.parts import ScrubParts
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import ReferencePosition
 from objstore.metadata.sqlite.row_verifier import OBJECT_TABLES
-from objstore.metadata.sqlite.superseded import DISMISSED, former_name
+from objstore.metadata.sqlite.superseded_damage import DISMISSED, former_name
 from objstore.model.errors import CorruptRecord, NotFound, ObjstoreError
 from objstore.model.names import ObjectKey, PartitionId, VersionId
 from objstore.model.objects import BucketRecord, Extent

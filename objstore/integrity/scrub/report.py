@@ -20,7 +20,7 @@ from objstore.integrity.scrub.nodes import Nodes, Survey
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.pruning import is_superseded
 from objstore.integrity.scrub.state import PassRecord
-from objstore.metadata.sqlite.superseded import former_name
+from objstore.metadata.sqlite.superseded_damage import former_name
 from objstore.model.names import PartitionId
 from objstore.model.objects import BucketRecord, Extent
 from objstore.model.restore_window import RETIRED

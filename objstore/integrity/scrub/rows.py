@@ -46,7 +46,7 @@ from objstore.metadata.sqlite.row_verifier import (
     intact_version,
     name_of,
 )
-from objstore.metadata.sqlite.superseded import DamageHistory, has_released_upload
+from objstore.metadata.sqlite.superseded_damage import DamageHistory, has_released_upload
 from objstore.model.errors import CorruptRecord
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId

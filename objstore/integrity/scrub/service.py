@@ -20,7 +20,7 @@ from objstore.integrity.scrub.findings import Finding, Findings
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.state import PassRecord, ScrubState, change_state, read_state
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import PartitionId
 from objstore.model.plural import counted

@@ -26,8 +26,8 @@ from objstore.jobs.healing.partition_walk import PartitionWalk, WalkReader
 from objstore.jobs.healing.sorted_extents import Entry, SortedExtents, disk_key
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.reference_scan import ScannedCatalog
-from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
-from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_page import ScanRequest, ScanStep
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId

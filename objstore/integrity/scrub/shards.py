@@ -21,7 +21,7 @@ from objstore.integrity.scrub.report import Report
 from objstore.integrity.scrub.state import PassRecord
 from objstore.integrity.scrub.throttle import Throttle
 from objstore.jobs.healing.reference_lookup import look_up
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.metadata.state_machine.records import RepairItem
 from objstore.model.errors import (
     Corrupt,

@@ -19,7 +19,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
-from objstore.replication.migration import gone_for_good
+from objstore.replication.shard_migration import gone_for_good
 from objstore.replication.store import DataStore
 from objstore.service.ports import Ids
 from objstore.storage import Drive

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from objstore.jobs.healing.checkpoint import Goal
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import PartitionId, origin_of

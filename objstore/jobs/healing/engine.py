@@ -38,7 +38,7 @@ from objstore.jobs.healing.sorted_extents import Entry, ScratchDrives, SortedExt
 from objstore.jobs.healing.throttle import HealThrottle
 from objstore.jobs.job import Job, JobStatus, Pause, Scope
 from objstore.metadata.reference_scan import ScannedCatalog
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId, PartitionId

@@ -19,7 +19,7 @@ from objstore.metadata.reference_scan import (
     ScannedCatalog,
     ScanProgress,
 )
-from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import Reference, ReferencePosition
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.model.restore_window import RESERVED

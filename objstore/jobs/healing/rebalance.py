@@ -2,8 +2,8 @@
 
 If the scheme changed, the extent is rewritten like an upload. One command then points its record to the new data and queues the
 old data for garbage collection. Readers see either version whole. If only the placement changed, just the affected shards move
-(`replication.migration`). A rewrite needs room on most drives. If the old drives are full, the extent is first migrated in its
-old scheme, which needs room only on the new ones.
+(`replication.shard_migration`). A rewrite needs room on most drives. If the old drives are full, the extent is first migrated in
+its old scheme, which needs room only on the new ones.
 
 Moves leave a margin for uploads on each drive (`replication.upload_margin`). While a round could reach it, the coordinator runs
 the round itself, so that one process admits all steps. A drive that is down to its margin gives up its trash, which holds the
@@ -53,7 +53,7 @@ from objstore.jobs.job import NO_BUCKET, JobState, JobStatus, Pause
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.reference_scan import ScannedCatalog
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.metadata.state_machine.commands import Command, CommandResult, MoveShards
 from objstore.model.errors import (
     CorruptRecord,
@@ -69,8 +69,8 @@ from objstore.model.objects import Extent, Scheme
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
 from objstore.replication.locations import located
-from objstore.replication.migration import as_placed_by
 from objstore.replication.parallel import in_parallel
+from objstore.replication.shard_migration import as_placed_by
 from objstore.replication.store import DataStore
 from objstore.replication.upload_margin import MarginReached, UploadMargin
 from objstore.rpc.method import SizedMethod

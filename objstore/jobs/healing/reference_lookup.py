@@ -5,7 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.metadata.reference_scan import ScannedCatalog
-from objstore.metadata.sqlite.reference_walk import PARTS, VERSIONS, Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import (
+    PARTS,
+    VERSIONS,
+    Reference,
+    ReferencePosition,
+)
 from objstore.model.names import PartitionId
 from objstore.model.restore_window import KEPT, RETIRED, object_key_of
 

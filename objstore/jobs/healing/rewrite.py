@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from objstore.jobs.job import NO_BUCKET
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.metadata.state_machine.commands import Command, CommandResult, ReplaceExtent
 from objstore.metadata.state_machine.records import RepairItem
 from objstore.model.instant import Clock

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple, Self, TypeAlias
 
 import msgspec
 
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import PartitionId, origin_of

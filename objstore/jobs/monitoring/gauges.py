@@ -20,7 +20,7 @@ from objstore.model.names import DriveId
 from objstore.observability.metrics import Gauge
 from objstore.operating_system.free_space import EXHAUSTED
 from objstore.runtime import timeouts
-from objstore.service.replicas.imports import ImportReports, ImportStatus
+from objstore.service.bucket_replication.imports import ImportReports, ImportStatus
 from objstore.storage.drive import Drive, DriveUsage
 
 __all__ = ["DriveGauges", "ImportGauges", "RepairGauges"]

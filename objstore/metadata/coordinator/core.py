@@ -25,7 +25,7 @@ from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leadership.decisions import ReplicaView, missing_leaders, next_steps
 from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
 from objstore.metadata.replicas.leadership.leader_balance import LeaderBalance
-from objstore.metadata.replicas.leadership.plan import matches_target
+from objstore.metadata.replicas.leadership.partition_plan import matches_target
 from objstore.metadata.replicas.leadership.stripe_balance import gathering_moves, stripe_swaps
 from objstore.model.names import NodeId, PartitionId
 

@@ -34,13 +34,13 @@ from objstore.metadata.nodes.local_partitions import (
 from objstore.metadata.nodes.local_reads import UNREAD, LocalReads
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.quorum_read import Claim
+from objstore.metadata.nodes.read_encoding import Walk, position_bytes, position_of, result_decoder
 from objstore.metadata.nodes.remote_reads import RemoteReads
-from objstore.metadata.nodes.requests import Walk, position_bytes, position_of, result_decoder
-from objstore.metadata.pages import PageKind, PageRequest, merged_page
+from objstore.metadata.page_merge import PageKind, PageRequest, merged_page
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.catalog import rejection_error, timeout_error
 from objstore.metadata.routing import Read, Route, RoutedCatalog
-from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
+from objstore.metadata.sqlite.reference_scan_by_page import ScanRequest, ScanStep
 from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.model.errors import NoSuchBucket, NotLeader, SlowDown, StorageFull, Unavailable
 from objstore.model.names import ObjectKey, PartitionId

@@ -24,7 +24,7 @@ from objstore.metadata.replicas.events import (
 )
 from objstore.metadata.replicas.hosting.host import ReplicaHost
 from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
-from objstore.metadata.replicas.leadership.plan import to_demote
+from objstore.metadata.replicas.leadership.partition_plan import to_demote
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import NotLeader
 from objstore.model.names import NodeId, PartitionId

@@ -1,8 +1,8 @@
 """Reads of a partition that has no working leader, as after the loss of one node and of a drive in another.
 
-The reader asks the nodes for the log positions of their replicas, and reads from one that `objstore.consensus.positions` shows to
-be current. A node also reports the final position of a replica whose drive has failed, until the node restarts. That position
-and the last working replica then form a majority. No write is possible, and no part of this needs etcd.
+The reader asks the nodes for the log positions of their replicas, and reads from one that `objstore.consensus.log_positions`
+shows to be current. A node also reports the final position of a replica whose drive has failed, until the node restarts. That
+position and the last working replica then form a majority. No write is possible, and no part of this needs etcd.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from typing import Any, Final
 import msgspec
 
 from objstore.consensus import ReplicaId
-from objstore.consensus.positions import LogPosition, current_replicas
+from objstore.consensus.log_positions import LogPosition, current_replicas
+from objstore.metadata.catalog_files import Store
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.local_reads import UNREAD
 from objstore.metadata.nodes.partition_map import PartitionMap
+from objstore.metadata.nodes.read_encoding import arguments_decoder, result_decoder
 from objstore.metadata.nodes.remote_reads import READ_S_MAX, RemoteReads
-from objstore.metadata.nodes.requests import arguments_decoder, result_decoder
 from objstore.metadata.replicas.reads.read_thread import FileFault, ReadThread, ReplicaFiles
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.routing import READS
-from objstore.metadata.stores import Store
 from objstore.model.errors import DriveUnavailable, ObjstoreError, Unavailable
 from objstore.model.names import PartitionId
 from objstore.rpc.method import Method, SizedMethod

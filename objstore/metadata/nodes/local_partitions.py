@@ -15,11 +15,16 @@ import msgspec
 from objstore.consensus import ReplicaId
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.quorum_read import Claim, confirms
+from objstore.metadata.nodes.read_encoding import (
+    Walk,
+    arguments_decoder,
+    position_bytes,
+    position_of,
+)
 from objstore.metadata.nodes.remote_reads import READ_S_MAX, READING
-from objstore.metadata.nodes.requests import Walk, arguments_decoder, position_bytes, position_of
 from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
-from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
+from objstore.metadata.sqlite.reference_scan_by_page import ScanRequest, ScanStep
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
 from objstore.model.names import PartitionId
 from objstore.rpc.method import SizedMethod

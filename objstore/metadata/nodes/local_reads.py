@@ -20,13 +20,13 @@ from random import Random
 from time import monotonic
 from typing import Any, Final
 
+from objstore.metadata.catalog_files import Store
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.settled_board import SETTLED, LocalReplica, index_in, unpack
 from objstore.metadata.replicas.reads.read_thread import FileFault, ReadThread, ReplicaFiles
 from objstore.metadata.routing import READS
-from objstore.metadata.stores import Store
 from objstore.metadata.workers.serving_board import SERVING_WORD
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import NodeId, PartitionId

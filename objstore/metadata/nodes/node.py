@@ -10,12 +10,12 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.driver import CoordinatorJob
 from objstore.metadata.coordinator.election import ElectionControl
 from objstore.metadata.nodes.availability import AvailabilityMonitor
+from objstore.metadata.nodes.backup_export import PartitionExport
 from objstore.metadata.nodes.bootstrap import bootstrap_replicas
 from objstore.metadata.nodes.catalog import ClusterCatalog
 from objstore.metadata.nodes.coordination import Coordination
-from objstore.metadata.nodes.copies import CopyService
-from objstore.metadata.nodes.export import PartitionExport
 from objstore.metadata.nodes.host import NodeHost
+from objstore.metadata.nodes.image_transfers import CopyService
 from objstore.metadata.nodes.local_partitions import LocalPartitions
 from objstore.metadata.nodes.local_reads import LocalReads
 from objstore.metadata.nodes.partition_map import PartitionMap

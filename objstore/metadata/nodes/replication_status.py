@@ -15,7 +15,7 @@ import msgspec
 
 from objstore.consensus import ReplicaId
 from objstore.consensus.quorum import has_majority
-from objstore.metadata.nodes.copy_sources import CopySources
+from objstore.metadata.nodes.discard_check import CopySources
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.replicas.hosting.discard_check import (

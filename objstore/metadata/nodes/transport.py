@@ -21,7 +21,7 @@ from objstore.cluster.ring_stripes import STRIPES
 from objstore.consensus import Message, ReplicaId
 from objstore.consensus.messages import AppendRequest, entries_size
 from objstore.metadata.nodes.background_calls import BackgroundCalls
-from objstore.metadata.nodes.copies import RemoteTarget
+from objstore.metadata.nodes.image_transfers import RemoteTarget
 from objstore.metadata.nodes.partition_map import RemoteNodeOf
 from objstore.metadata.replicas.events import Deliver
 from objstore.metadata.replicas.transfer.image_receiver import ImageReceiver

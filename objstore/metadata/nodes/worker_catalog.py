@@ -13,6 +13,7 @@ from typing import Final
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.live_sequence import LiveSequence
+from objstore.metadata.catalog_files import Store
 from objstore.metadata.nodes.catalog import ClusterCatalog
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.local_partitions import LocalPartitions
@@ -21,8 +22,7 @@ from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.settled_board import FILES_WORD
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.reads.read_thread import ReadThread
-from objstore.metadata.stores import Store
-from objstore.metadata.workers.replicas import WorkerReplicas
+from objstore.metadata.workers.replicated_catalog import WorkerReplicas
 from objstore.model.errors import InvariantError, Unavailable
 from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer, Client, RemoteNode

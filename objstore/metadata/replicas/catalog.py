@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from objstore.metadata.catalog import DueItem
+from objstore.metadata.catalog_files import Store, Stores
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.reads.follower_board import FollowerTable
@@ -22,10 +23,9 @@ from objstore.metadata.replicas.reads.follower_reads import SHARED_READS, Follow
 from objstore.metadata.replicas.reads.read_thread import FileFault, ReadThread
 from objstore.metadata.routing import READS, Read, RoutedCatalog
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.sqlite.reference_pages import ScanRequest, ScanStep
+from objstore.metadata.sqlite.reference_scan_by_page import ScanRequest, ScanStep
 from objstore.metadata.sqlite.shared_reader import LookupKind
 from objstore.metadata.state_machine.commands import Command, CommandResult
-from objstore.metadata.stores import Store, Stores
 from objstore.model.changes import LogPage
 from objstore.model.errors import (
     Corrupt,

@@ -28,7 +28,7 @@ from typing import Final, TypeVar
 import apsw
 
 from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, ReplicaImage
-from objstore.consensus.positions import LogPosition
+from objstore.consensus.log_positions import LogPosition
 from objstore.metadata.replicas.events import (
     Bootstrap,
     Event,
@@ -61,9 +61,9 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.operating_system.hung_directories import await_server, hangs
 from objstore.runtime.tasks import wait_for_event
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
-from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
-from objstore.sqlite.progress import ThreadProgress
+from objstore.sqlite.io_progress import ThreadProgress
+from objstore.sqlite.opening import close_writer
 
 __all__ = ["ReplicaStore"]
 

@@ -13,8 +13,8 @@ from typing import Final, TypeAlias
 import apsw
 import xxhash
 
+from objstore.metadata.sqlite.command_results import OpResults
 from objstore.metadata.sqlite.packed_records import PackingPermit
-from objstore.metadata.sqlite.results import OpResults
 from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.sqlite.state import SqlState
 from objstore.metadata.state_machine.apply import apply

@@ -16,7 +16,7 @@ from objstore.model.errors import CorruptRecord
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.versioned import ENVELOPE_BYTES
-from objstore.sqlite.format import format_of
+from objstore.sqlite.format_versions import format_of
 
 __all__ = ["active_logs", "load_log", "read_page"]
 

@@ -16,8 +16,8 @@ import apsw
 
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.operating_system import machine
-from objstore.sqlite.file import descriptors_of
 from objstore.sqlite.full_errors import FullErrorTranslator
+from objstore.sqlite.opening import descriptors_of
 from objstore.sqlite.wal_frames import wal_frames
 
 __all__ = ["Checkpoint", "Checkpointer"]

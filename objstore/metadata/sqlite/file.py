@@ -13,8 +13,8 @@ from objstore.model.errors import UnknownFormat
 from objstore.model.limits import GIB, KIB
 from objstore.operating_system.free_space import space_of
 from objstore.operating_system.machine.disks import is_on_hard_disks
-from objstore.sqlite.file import PAGE_BYTES, open_reader, open_writer
-from objstore.sqlite.format import FileFormat, migrate
+from objstore.sqlite.format_versions import FileFormat, migrate
+from objstore.sqlite.opening import PAGE_BYTES, open_reader, open_writer
 
 __all__ = [
     "BASE_FORMAT",

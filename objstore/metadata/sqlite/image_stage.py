@@ -29,7 +29,7 @@ from objstore.metadata.sqlite.partition_tables import (
 )
 from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.model.names import PartitionId
-from objstore.sqlite.format import extend
+from objstore.sqlite.format_versions import extend
 
 __all__ = ["ImageStage", "doomed", "staged"]
 

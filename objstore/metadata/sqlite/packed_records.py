@@ -27,7 +27,7 @@ import apsw
 import xxhash
 
 from objstore.metadata.sqlite.file import FORMAT, PACKED_FORMAT
-from objstore.sqlite.format import extend
+from objstore.sqlite.format_versions import extend
 
 __all__ = ["PACKED_TABLES", "PackingPermit", "RecordPacker", "triggers", "unpack", "unpacked"]
 

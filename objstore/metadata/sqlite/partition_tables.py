@@ -15,7 +15,7 @@ import apsw
 import msgspec
 
 from objstore.metadata.sqlite.packed_records import unpacked
-from objstore.sqlite.format import format_of
+from objstore.sqlite.format_versions import format_of
 
 __all__ = ["OF_BUCKET", "OF_PARTITION", "QUEUES", "TABLES", "Key", "Table", "present"]
 

@@ -28,9 +28,9 @@ import xxhash
 from objstore.metadata.sqlite.partition_tables import TABLES
 from objstore.metadata.sqlite.spool import Spool, scratch_space
 from objstore.model.limits import KIB, MIB
-from objstore.operating_system.cgroups import spare_memory_bytes
+from objstore.operating_system.cgroup_limits import spare_memory_bytes
 from objstore.sqlite.btree_pages import Row
-from objstore.sqlite.page_file import SEEK_BYTES, STEP_BYTES, PageFile
+from objstore.sqlite.direct_page_reads import SEEK_BYTES, STEP_BYTES, PageFile
 from objstore.sqlite.tree_scan import LAST_KEY, Found, Gap, Key, Subtree, TreeScan, Wanted
 
 __all__ = ["ReadAhead"]

@@ -28,7 +28,7 @@ from objstore.metadata.sqlite.file import (
     open_catalog_reader,
 )
 from objstore.metadata.sqlite.final_damage import decode_unless_lost
-from objstore.metadata.sqlite.reference_walk import (
+from objstore.metadata.sqlite.reference_scan_by_key import (
     Reference,
     ReferencePosition,
     garbage_extent,
@@ -71,7 +71,7 @@ from objstore.model.objects import (
     Versioning,
 )
 from objstore.model.restore_window import KEPT, RESERVED, RETIRED
-from objstore.sqlite.format import format_of
+from objstore.sqlite.format_versions import format_of
 
 __all__ = ["BucketPartitionView", "CatalogReader"]
 

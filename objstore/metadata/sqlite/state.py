@@ -55,7 +55,7 @@ from objstore.model.instant import Instant
 from objstore.model.limits import KEY_BYTES_MAX, PARTS_MAX
 from objstore.model.names import BucketId, DataId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import Extent, Upload
-from objstore.sqlite.format import extend, format_of
+from objstore.sqlite.format_versions import extend, format_of
 
 __all__ = ["SqlState"]
 

@@ -370,7 +370,7 @@ def list_uploads(count: int) -> str:
     return _merged(count, f"key, {_RECORD}, upload_id", "uploads", where, "key, upload_id")
 
 
-# --- the scan of all references to shard data (`objstore.metadata.sqlite.reference_walk`)
+# --- the scan of all references to shard data (`objstore.metadata.sqlite.reference_scan_by_key`)
 
 _WALK_RECORD: Final = f"CASE WHEN inline_id IS NULL THEN {_RECORD} END"
 WALK_NEXT_BUCKET: Final = (

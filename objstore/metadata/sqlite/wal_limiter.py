@@ -29,9 +29,9 @@ from objstore.metadata.sqlite.checkpointer import Checkpoint, Checkpointer
 from objstore.model.limits import MIB
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BALLAST_BYTES, BallastFile
-from objstore.sqlite.file import wal_size_bytes
 from objstore.sqlite.free_pages import FreePages
 from objstore.sqlite.full_errors import FullErrorTranslator
+from objstore.sqlite.opening import wal_size_bytes
 from objstore.sqlite.page_watch import watched
 from objstore.sqlite.wal_frames import wal_frames
 

@@ -1,8 +1,8 @@
 """Detection of a client's write that is replayed after its stored result has expired. Pure.
 
-Results are stored for 20 seconds (`objstore.metadata.sqlite.results`), and a gateway that was suspended can retry later than
-that. The write can still be recognized, because the catalog rows contain its version ID, upload ID or data ID. Applying it again
-would duplicate a version or reopen a finished upload. Rejecting it would make the gateway delete data that is in use.
+Results are stored for 20 seconds (`objstore.metadata.sqlite.command_results`), and a gateway that was suspended can retry later
+than that. The write can still be recognized, because the catalog rows contain its version ID, upload ID or data ID. Applying it
+again would duplicate a version or reopen a finished upload. Rejecting it would make the gateway delete data that is in use.
 
 A write whose rows have since been replaced or deleted cannot be recognized. Only the limit on retries protects against that.
 """

@@ -11,7 +11,7 @@ from typing import Final
 
 import apsw
 
-from objstore.sqlite.progress import ReadWaits
+from objstore.sqlite.io_progress import ReadWaits
 
 __all__ = ["LoopGuard"]
 

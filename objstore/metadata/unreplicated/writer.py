@@ -33,10 +33,10 @@ from typing import Final
 import apsw
 from msgspec import Struct
 
-from objstore.metadata.batching import CommitBatching
+from objstore.metadata.commit_batching import CommitBatching
 from objstore.metadata.commit_signals import signal_commits
 from objstore.metadata.sqlite.file import open_catalog_writer
-from objstore.metadata.sqlite.reserve import Reserve
+from objstore.metadata.sqlite.free_space_check import Reserve
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.metadata.unreplicated.loop_guard import LoopGuard
@@ -47,8 +47,8 @@ from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.runtime.tasks import supervised_thread
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
-from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
+from objstore.sqlite.opening import close_writer
 
 __all__ = ["CatalogWriter"]
 

@@ -25,7 +25,7 @@ from objstore.model.features import BASE_LEVEL
 from objstore.model.instant import Clock
 from objstore.placement import count_domains
 from objstore.replication.data_rings import open_rings
-from objstore.replication.layouts import keep_layout
+from objstore.replication.erasure_code_choice import keep_layout
 from objstore.replication.scheme import scheme_for_nodes, schemes_of
 from objstore.rpc.client import RemoteNode
 

@@ -25,14 +25,14 @@ from objstore.cluster.rings import (
 )
 from objstore.health.drawbacks import Rings
 from objstore.metadata.nodes.replication_status import Holders
-from objstore.metadata.replicas.leadership.plan import VOTERS_MIN
+from objstore.metadata.replicas.leadership.partition_plan import VOTERS_MIN
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import NodeId, PartitionId
 from objstore.model.plural import counted
 from objstore.node_management.changes.risks import offline_nodes
 from objstore.placement import Ring, active_drives, count_nodes
 from objstore.replication.data_rings import RingChange, wanted_ring
-from objstore.replication.publishing import require_safe
+from objstore.replication.ring_publishing import require_safe
 
 __all__ = [
     "ChangeProgress",

@@ -63,8 +63,8 @@ from objstore.node_management.changes.risks import (
 from objstore.placement import Ring, active_drives, count_nodes
 from objstore.replication.data_rings import open_rings
 from objstore.replication.placement_report import PlacementReport, placement_report
-from objstore.replication.publishing import is_postponed, publish_ring
 from objstore.replication.quorums import layout_limit
+from objstore.replication.ring_publishing import is_postponed, publish_ring
 from objstore.replication.scheme import describe_ring, schemes_of
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router

@@ -40,7 +40,7 @@ from objstore.model.startup import StartupError
 from objstore.node_management.joining.root_keys import seal_keys_of
 from objstore.node_management.joining.standalone_migration import StandaloneStore
 from objstore.node_management.local.drives import name_without_disks
-from objstore.replication.goals import founding_item
+from objstore.replication.erasure_code_goals import founding_item
 from objstore.rpc.method import TEXT, Method
 from objstore.runtime.tasks import wait_for_event
 

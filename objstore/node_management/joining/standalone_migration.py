@@ -44,7 +44,7 @@ from objstore.node_management.local.replicas import STORES
 from objstore.placement import Ring
 from objstore.storage.layout import remove_files
 from objstore.storage.node_mark import read_node, write_node
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 __all__ = ["StandaloneStore", "content_of", "forget_control", "standalone_store"]
 

@@ -27,7 +27,7 @@ from objstore.node_management.local.packing_level import grant_on_request, initi
 from objstore.node_management.local.replicas import LocalReplicas
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
-from objstore.replication.publishing import NodeChange, publish_safe_changes
+from objstore.replication.ring_publishing import NodeChange, publish_safe_changes
 from objstore.rpc.client import RemoteNode
 from objstore.runtime.tasks import supervised
 

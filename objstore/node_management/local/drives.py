@@ -63,7 +63,7 @@ from objstore.operating_system.hung_directories import HANGS, hangs, responding
 from objstore.service.registry import BUCKETS
 from objstore.storage.layout import CLUSTER_SECRET_NAME, IDENTITY_NAME
 from objstore.storage.scratch_folder import ScratchFolder
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 __all__ = [
     "DriveOwner",

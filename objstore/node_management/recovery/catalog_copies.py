@@ -35,7 +35,7 @@ from objstore.metadata.sqlite.file import (
 from objstore.metadata.sqlite.image_stage import ImageStage
 from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.partition_rows import read_slices
-from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
+from objstore.metadata.sqlite.reference_scan_by_key import ReferencePosition, read_references
 from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId, PartitionId

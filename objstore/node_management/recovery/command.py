@@ -35,7 +35,7 @@ from objstore.cluster.nodes import REMOVED, NodeRecord, record_node
 from objstore.cluster.ring_builder import PlacementError
 from objstore.cluster.rings import DATA_RINGS
 from objstore.consensus import Epoch, ReplicaId
-from objstore.etcd.recovery.backup import decode_saved
+from objstore.etcd.recovery.backup_file import decode_saved
 from objstore.etcd.recovery.rebuild import (
     PLAN_REBUILD,
     RECOVER_WITH,

@@ -22,7 +22,7 @@ from objstore.drive_management.startup.labels import read_labels
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.runtime.tasks import Pacer, supervised
-from objstore.storage.publish import replace_file
+from objstore.storage.atomic_files import replace_file
 
 __all__ = ["EXPELLED", "Expulsion", "enforce_expulsion"]
 

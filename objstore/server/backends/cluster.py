@@ -45,18 +45,18 @@ from objstore.config.control_address import parse_control
 from objstore.config.nodes import own_node
 from objstore.config.root_keys import KeyPair, RootKeys, configured_root_keys
 from objstore.config.settings import ClusterSettings, Secret, Settings
-from objstore.drive_management.cluster_drives import ClusterDrives, register_drives
 from objstore.drive_management.directories import DataDirectories, DataDirectory
+from objstore.drive_management.drive_list import digest_of, published_directories
 from objstore.drive_management.inventory import DriveInventory
 from objstore.drive_management.monitoring.monitor import DriveMonitor
-from objstore.drive_management.published import digest_of, published_directories
+from objstore.drive_management.remote_drives import ClusterDrives, register_drives
 from objstore.drive_management.startup.catalog_paths import log_unlisted_catalog_drives
 from objstore.drive_management.startup.control_mirror import FOLDER
 from objstore.etcd.cluster_control import ClusterControl, open_cluster_control
 from objstore.etcd.member_selection import EtcdMembersJob
-from objstore.etcd.mirror.location import ControlLocation, locate_control
+from objstore.etcd.mirror.peer_sync import await_current
 from objstore.etcd.mirror.serving_leases import ServingLeases
-from objstore.etcd.mirror.sync import await_current
+from objstore.etcd.mirror.startup_location import ControlLocation, locate_control
 from objstore.etcd.node_role import NodeSetup, needed_program
 from objstore.etcd.recovery.restored_buckets import RestoredBuckets
 from objstore.health.diagnosis import Diagnosis, Problem, shared_settings

@@ -13,12 +13,12 @@ from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.feature_level import FeatureGate, register_feature_level
 from objstore.cluster.peers.peers import Peers
 from objstore.consensus import ReplicaId
-from objstore.drive_management.cluster_drives import ClusterDrives
 from objstore.drive_management.inventory import DriveInventory
 from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
 from objstore.drive_management.monitoring.space_meter import PHYSICAL, SPACE, Space
+from objstore.drive_management.remote_drives import ClusterDrives
 from objstore.etcd.cluster_control import ClusterControl
-from objstore.etcd.mirror.directory import MIRROR_COPIES
+from objstore.etcd.mirror.drive_placement import MIRROR_COPIES
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.etcd.mirror.serving_leases import ServingLeases
 from objstore.health.diagnosis import Diagnosis, drive_problems

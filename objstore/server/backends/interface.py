@@ -34,8 +34,8 @@ from objstore.service.writes.gated_catalog import GatedCatalog
 if TYPE_CHECKING:
     from objstore.admin.operation import Operation
     from objstore.cluster.peers.peers import Peers
-    from objstore.drive_management.cluster_drives import ClusterDrives
     from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
+    from objstore.drive_management.remote_drives import ClusterDrives
     from objstore.etcd.mirror.serving_leases import ServingLeases
     from objstore.health.fault_tolerance import ToleranceHandler
     from objstore.health.report import HealthChecks

@@ -19,9 +19,9 @@ from objstore.drive_management.control_store import open_control
 from objstore.drive_management.directories import DataDirectories, DataDirectory
 from objstore.drive_management.inventory import DriveInventory
 from objstore.drive_management.local_catalog import NodeReplicas
-from objstore.drive_management.monitoring.degraded import Availability
 from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
 from objstore.drive_management.monitoring.monitor import DriveMonitor
+from objstore.drive_management.monitoring.readiness_messages import Availability
 from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.workers.serving_board import ServingBoard

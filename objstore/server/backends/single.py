@@ -17,10 +17,10 @@ from objstore.drive_management.directories import DataDirectories
 from objstore.drive_management.inventory import DriveInventory
 from objstore.drive_management.large_pages import permit_large_pages
 from objstore.drive_management.monitoring.catalog_monitor import CatalogDriveMonitor
-from objstore.drive_management.monitoring.degraded import Availability
+from objstore.drive_management.monitoring.readiness_messages import Availability
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.single_catalog import SingleCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.stores import CatalogStore
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import INLINE_BYTES_ALONE
 from objstore.model.startup import StartupError
@@ -41,7 +41,7 @@ from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
 from objstore.service.quotas.writes_in_flight import WritesInFlight
 from objstore.sqlite.ballast import BALLAST_BYTES
-from objstore.sqlite.file import OBSTACLES
+from objstore.sqlite.opening import OBSTACLES
 from objstore.sqlite.overlay import overlaid
 
 if TYPE_CHECKING:

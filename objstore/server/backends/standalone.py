@@ -27,7 +27,7 @@ from objstore.config.root_keys import (
 from objstore.config.settings import Settings
 from objstore.drive_management.directories import DataDirectories
 from objstore.drive_management.file_limit import drive_settings
-from objstore.drive_management.monitoring.degraded import (
+from objstore.drive_management.monitoring.readiness_messages import (
     Availability,
     degraded_state,
     unavailable_reason,

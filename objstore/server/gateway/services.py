@@ -25,6 +25,10 @@ from objstore.replication.store import DataStore
 from objstore.s3.cors import default_configuration
 from objstore.s3.routing.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
+from objstore.service.bucket_replication.merge import MergeService
+from objstore.service.bucket_replication.minio_replication import MinioReplicationService
+from objstore.service.bucket_replication.rules import ReplicationRules
+from objstore.service.bucket_replication.status import BucketReplicationService
 from objstore.service.buckets.cors import CorsService
 from objstore.service.buckets.lifecycle import LifecycleService
 from objstore.service.buckets.operations import BucketService
@@ -59,10 +63,6 @@ from objstore.service.ports import Ids
 from objstore.service.quotas.account_quota import AccountQuotas
 from objstore.service.quotas.bucket_quota import QuotaService
 from objstore.service.registry import BucketRegistry
-from objstore.service.replicas.merge import MergeService
-from objstore.service.replicas.minio_replication import MinioReplicationService
-from objstore.service.replicas.rules import ReplicationRules
-from objstore.service.replicas.status import BucketReplicationService
 from objstore.service.reports.access_log import AccessLogTargets
 from objstore.service.reports.delivery import DeliveryAuthorizer
 from objstore.service.reports.inventory import InventoryService

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from objstore.model.limits import KIB
 from objstore.model.startup import StartupError
 from objstore.operating_system import machine
-from objstore.operating_system.cgroups import (
+from objstore.operating_system.cgroup_limits import (
     GROUPS,
     OWN_GROUPS,
     cgroup_directories,

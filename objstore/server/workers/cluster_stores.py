@@ -12,18 +12,18 @@ from typing import Final
 from objstore.cluster.control.lease import LEASE_WORD, Lease
 from objstore.cluster.control.proxy_store import ControlStoreProxy
 from objstore.cluster.peers.secret import read_secrets
-from objstore.drive_management.cluster_drives import ClusterDrives
+from objstore.drive_management.remote_drives import ClusterDrives
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
-from objstore.metadata.workers.replicas import WorkerReplicas
+from objstore.metadata.workers.replicated_catalog import WorkerReplicas
 from objstore.model.instant import MS_PER_SECOND
 from objstore.node_management.changes.member_watch import MemberWatch
 from objstore.node_management.joining.join import asked_by_worker
 from objstore.operating_system.machine import boot_time_s
 from objstore.replication.data_rings import read_rings
 from objstore.server.request_path import Process
-from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.messages import Assignment, NodePlace
 from objstore.server.workers.peer_health import follow_peer_health
+from objstore.server.workers.quota_announcements import AnnouncedWrites
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_directories
 
 __all__ = ["open_cluster_stores"]

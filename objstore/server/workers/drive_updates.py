@@ -17,8 +17,8 @@ from typing import Final
 import msgspec
 
 from objstore.drive_management.directories import DataDirectories
-from objstore.drive_management.monitoring.judge import DriveJudge
-from objstore.drive_management.published import OFFLINE, PublishedDirectory
+from objstore.drive_management.drive_list import OFFLINE, PublishedDirectory
+from objstore.drive_management.monitoring.slow_drive_detection import DriveJudge
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
@@ -30,8 +30,8 @@ from objstore.runtime.tasks import Changes, Pacer, supervise
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
-from objstore.storage.system import System
-from objstore.storage.verdict import DriveReport
+from objstore.storage.slow_drive_rules import DriveReport
+from objstore.storage.system_calls import System
 
 __all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
 

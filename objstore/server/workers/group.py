@@ -14,7 +14,7 @@ from typing import Final, Self
 
 import structlog
 
-from objstore.drive_management.published import PublishedDirectory
+from objstore.drive_management.drive_list import PublishedDirectory
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.runtime.tasks import TaskScope, until_tick, wait_for_event

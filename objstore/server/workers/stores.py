@@ -17,16 +17,16 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.single_catalog import SingleCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.workers.replicas import WorkerReplicas
+from objstore.metadata.workers.replicated_catalog import WorkerReplicas
 from objstore.metadata.workers.writer import RemoteStore
 from objstore.replication.data_rings import read_rings
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.shared_page import PageReader
 from objstore.server.request_path import Process, Stores
-from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.drive_updates import GET_DIRECTORIES, FollowedDirectories
 from objstore.server.workers.full_drives import report_full_drives
 from objstore.server.workers.messages import Assignment
+from objstore.server.workers.quota_announcements import AnnouncedWrites
 from objstore.storage.timed_system import TimedSystem
 
 __all__ = ["WorkerContext", "WorkerStores", "open_directories", "open_worker_stores"]

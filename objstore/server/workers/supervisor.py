@@ -22,7 +22,7 @@ from typing import Final
 
 import structlog
 
-from objstore.drive_management.published import PublishedDirectory
+from objstore.drive_management.drive_list import PublishedDirectory
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.observability.metrics import Metrics
 from objstore.operating_system import machine
@@ -35,7 +35,7 @@ from objstore.server.workers.balancer import Balancer
 from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.drive_updates import GET_DIRECTORIES
 from objstore.server.workers.messages import ASSIGNMENT, SERVING, Assignment
-from objstore.server.workers.program import replacement
+from objstore.server.workers.upgrade_detection import replacement
 
 __all__ = ["START_S", "WorkerSetup", "WorkerSupervisor"]
 

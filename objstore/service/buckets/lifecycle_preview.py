@@ -22,7 +22,7 @@ from objstore.model.limits import LIST_KEYS_MAX, PARTS_MAX
 from objstore.model.names import CanonicalId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Upload, Versioning
 from objstore.s3.outputs import VersionRow
-from objstore.service.replicas.status import BucketReplicationService
+from objstore.service.bucket_replication.status import BucketReplicationService
 
 __all__ = ["Position", "PreviewScan", "Scope"]
 

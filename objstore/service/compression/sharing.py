@@ -15,7 +15,7 @@ import xxhash
 
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partitions_of
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import ReferencePosition
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId, PartitionId, origin_of
 from objstore.model.objects import Extent

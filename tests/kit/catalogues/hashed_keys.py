@@ -10,10 +10,10 @@ from pathlib import Path
 
 import apsw
 
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.state_machine.commands import Command, OpenShard
-from objstore.metadata.stores import CatalogStore
 from objstore.model.names import PartitionId
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 

@@ -25,7 +25,7 @@ from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import Unavailable
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.placement import Member, Ring, assign
-from objstore.replication.publishing import publish_ring
+from objstore.replication.ring_publishing import publish_ring
 from objstore.rpc.client import Buffer, RemoteNode
 from objstore.rpc.router import Router
 from tests.kit.fakes.memory_etcd import MemoryEtcd

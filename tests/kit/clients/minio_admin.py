@@ -6,7 +6,8 @@ import hashlib
 import json
 from typing import Any
 
-from objstore.api.minio import app, encryption
+from objstore.api.minio import app
+from objstore.api.minio import body_encryption as encryption
 
 SECRET = "eight888"
 MC = (("user-agent", "MinIO (linux; amd64) madmin-go/3.0.70 mc/RELEASE"),)

@@ -13,7 +13,7 @@ _ETCD: Final = "objstore.etcd."
 _MIRROR: Final = _ETCD + "mirror."
 _RECOVERY: Final = _ETCD + "recovery."
 _PROGRESS: Final = "objstore.node_management.changes.progress.ChangeProgress."
-_REQUIRE_SAFE: Final = "objstore.replication.publishing.require_safe"
+_REQUIRE_SAFE: Final = "objstore.replication.ring_publishing.require_safe"
 _LIFE: Final = "tests.kit.control_simulation.life"
 
 
@@ -81,7 +81,7 @@ MUTANTS: Final = {
         seed=3,
     ),
     "fence-is-forgotten-at-a-restart": Mutant(
-        _MIRROR + "location.ControlLocation.fence",
+        _MIRROR + "startup_location.ControlLocation.fence",
         "return max",
         "return 0 * max",
         seed=47,
@@ -158,7 +158,7 @@ MUTANTS: Final = {
         also=(Edit(_REQUIRE_SAFE, "ring.width == 1", "False"),),
     ),
     "ring-does-not-wait-for-joining-nodes": Mutant(
-        "objstore.replication.publishing._require_complete",
+        "objstore.replication.ring_publishing._require_complete",
         "not (newcomers and joining)",
         "True",
         seed=0,
@@ -230,7 +230,7 @@ MUTANTS: Final = {
         module=_LIFE,
     ),
     "online-voters-are-removed-first": Mutant(
-        "objstore.metadata.replicas.leadership.plan.next_change",
+        "objstore.metadata.replicas.leadership.partition_plan.next_change",
         "if voter in offline",
         "if False",
         seed=90,

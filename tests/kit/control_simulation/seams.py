@@ -31,7 +31,7 @@ __all__ = ["Seams"]
 _EPOCH_S: Final = 1_800_000_000
 _SMALL: Final = {
     "objstore.replication.data_rings.DATA_PARTITIONS": 8,
-    "objstore.replication.layouts.DATA_PARTITIONS": 8,
+    "objstore.replication.erasure_code_choice.DATA_PARTITIONS": 8,
     "objstore.storage.format.DIRECTORIES_COUNT": 1,
     "objstore.placement.sample._LINES_COUNT": 2,
     "objstore.storage.layout._FAN_OUT": ["00"],

@@ -91,7 +91,7 @@ def catalog_disk(path: Path, cache_bytes: int) -> Iterator[CatalogDisk]:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(machine, "read_at", counted)
-        patch.setattr("objstore.sqlite.file.vfs_of", vfs_of)
+        patch.setattr("objstore.sqlite.opening.vfs_of", vfs_of)
         patch.setattr("objstore.sqlite.prefetch.vfs_of", vfs_of)
         for module in ("sqlite.prefetch", "metadata.sqlite.read_ahead"):
             patch.setattr(f"objstore.{module}.spare_memory_bytes", lambda: cache_bytes)

@@ -23,12 +23,12 @@ from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import new_secret
-from objstore.drive_management.cluster_drives import DIRECTORIES
-from objstore.drive_management.published import PublishedDirectory
-from objstore.etcd.recovery.backup import encode_saved
+from objstore.drive_management.drive_list import PublishedDirectory
+from objstore.drive_management.remote_drives import DIRECTORIES
+from objstore.etcd.recovery.backup_file import encode_saved
 from objstore.etcd.recovery.rebuild import EXPORT, Piece
 from objstore.integrity.store_reader import read_layout
-from objstore.metadata.nodes.export import EXPORT_PARTITION, PartitionExport
+from objstore.metadata.nodes.backup_export import EXPORT_PARTITION, PartitionExport
 from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.model.errors import NotLeader
@@ -38,7 +38,7 @@ from objstore.operating_system.clock import SystemClock
 from objstore.replication.drive_service import DriveService
 from objstore.storage.layout import read_identity
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 __all__ = ["ClusterFront"]
 

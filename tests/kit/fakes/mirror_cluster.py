@@ -16,9 +16,9 @@ from objstore.cluster.nodes import STORAGE, NodeRecord
 from objstore.cluster.peers.peer import BEAT, Beat
 from objstore.etcd.control_health import ControlHealth
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
+from objstore.etcd.mirror.peer_sync import PeerSync
 from objstore.etcd.mirror.serving_leases import ServingLeases
-from objstore.etcd.mirror.sync import PeerSync
-from objstore.etcd.recovery.repair import ControlRepair
+from objstore.etcd.recovery.rollback_repair import ControlRepair
 from objstore.model.errors import Unavailable
 from objstore.model.features import SUPPORTED_LEVEL
 from objstore.model.instant import Instant

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from objstore.consensus import Entry, EntryKind, Membership, PartitionLog, ReplicaId
-from objstore.consensus.positions import current_replicas
+from objstore.consensus.log_positions import current_replicas
 from objstore.consensus.quorum import majority_size
 from objstore.consensus.ready import LEADER
 from tests.kit.log_access import held_entries

@@ -40,7 +40,7 @@ def few_partitions(count: int) -> dict[str, Any]:
         "objstore.backup.creating.one_copy.ALL_PARTITIONS": [*range(count)],
         "objstore.integrity.scrub.replacement._PARTITIONS": [*range(count)],
         "objstore.replication.data_rings.DATA_PARTITIONS": 64,
-        "objstore.replication.layouts.DATA_PARTITIONS": 64,
+        "objstore.replication.erasure_code_choice.DATA_PARTITIONS": 64,
         "objstore.backup.catalog.control_export.DATA_PARTITIONS": 64,
     }
 

@@ -13,8 +13,8 @@ import pytest
 from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
 from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
-from objstore.metadata.stores import CatalogStore
 from objstore.model.buckets.cors import CorsRule
 from objstore.model.errors import InvariantError, QuorumNotReached, StorageFull
 from objstore.model.instant import Instant

@@ -29,7 +29,7 @@ from objstore.model.errors import InvalidArgument
 from objstore.model.features import SUPPORTED_LEVEL
 from objstore.placement import ONE_ZONE
 from objstore.replication.data_rings import open_rings, read_rings
-from objstore.replication.goals import founding_item
+from objstore.replication.erasure_code_goals import founding_item
 from objstore.replication.protection import protection_of
 from tests.unit.health.test_redundancy import Room
 

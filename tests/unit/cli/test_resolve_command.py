@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from objstore.cli.cluster import connection
 from objstore.cli.cluster.commands import resolve
-from objstore.etcd.recovery.repair import Resolution
+from objstore.etcd.recovery.rollback_repair import Resolution
 
 
 @pytest.mark.parametrize(

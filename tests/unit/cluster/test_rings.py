@@ -10,7 +10,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.rings import DATA_RINGS, InvalidRing, read_rings
 from objstore.placement import Member, Ring, assign
 from objstore.placement.ring import pack_table
-from objstore.replication.publishing import publish_ring
+from objstore.replication.ring_publishing import publish_ring
 
 
 def wants(drive):

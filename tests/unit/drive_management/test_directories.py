@@ -29,7 +29,7 @@ from objstore.storage.node_mark import read_node, write_node
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings
 from objstore.storage.store_mark import read_mark
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 from objstore.drive_management.write_fence import write_fence
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.state_machine.commands import RaiseFence
-from objstore.metadata.stores import CatalogStore
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, OpId, PartitionId
 

@@ -35,7 +35,7 @@ from objstore.node_management.local.catalog import publisher
 from objstore.node_management.local.drives import record_address
 from objstore.placement import assign
 from objstore.replication.data_rings import open_rings, read_rings, update_ring
-from objstore.replication.publishing import publish_ring, publish_safe_changes
+from objstore.replication.ring_publishing import publish_ring, publish_safe_changes
 from tests.unit.node_management.changes.test_changes import STORED_BYTES, changes
 from tests.unit.node_management.conftest import address_of, addresses
 

@@ -22,10 +22,11 @@ from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.objects import Extent, Misplaced, Scheme
 from objstore.node_management.changes.risks import change_warnings, require_catalog_quorum
 from objstore.placement import Member, Ring
-from objstore.replication import data_rings, layouts
+from objstore.replication import data_rings
+from objstore.replication import erasure_code_choice as layouts
 from objstore.replication.data_rings import open_rings, read_rings, update_ring
 from objstore.replication.locations import located
-from objstore.replication.publishing import publish_ring
+from objstore.replication.ring_publishing import publish_ring
 from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.router_client import RouterClient, router_with

@@ -15,7 +15,7 @@ from objstore.health.voter_survey import ClusterSurvey
 from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
 from objstore.model.errors import StorageFull, Unavailable
 from objstore.placement import METADATA_PARTITIONS
-from objstore.replication.publishing import publish_ring
+from objstore.replication.ring_publishing import publish_ring
 from tests.unit.node_management.conftest import addresses
 
 DRIVES = ("d0", "d1", "d2")

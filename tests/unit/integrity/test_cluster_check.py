@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
-from objstore.drive_management.published import PublishedDirectory
+from objstore.drive_management.drive_list import PublishedDirectory
 from objstore.integrity.cluster_check import CheckRequest, ClusterCheck
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.errors import DriveUnavailable, ShardMissing
 from objstore.model.names import BucketId, DataId, DriveId, ObjectKey, PartitionId, VersionId
 from objstore.model.objects import Extent, Scheme

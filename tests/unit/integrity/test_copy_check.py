@@ -7,7 +7,7 @@ import boto3
 from objstore.integrity.copy_check import repair_copy
 from objstore.model.instant import Instant
 from objstore.storage.layout import SWEEP_NAME
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 from objstore.storage.trash import Trash
 from objstore.testing import S3Server
 

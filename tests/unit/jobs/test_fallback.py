@@ -21,7 +21,7 @@ from objstore.placement import Member, sort_members
 from objstore.replication.block_writer import WriteTimes
 from objstore.replication.body_reader import PieceReader, pieces_of
 from objstore.replication.data_rings import DataRings
-from objstore.replication.layouts import choose_layout, coded_ring
+from objstore.replication.erasure_code_choice import choose_layout, coded_ring
 from objstore.replication.linking import can_link
 from objstore.replication.locations import located
 from objstore.replication.scheme import schemes_of

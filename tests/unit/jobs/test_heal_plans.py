@@ -17,8 +17,8 @@ from objstore.jobs.healing.checkpoint import Urgency
 from objstore.jobs.healing.engine import HealingNodes
 from objstore.jobs.healing.rebuild import Rebuilder, mark_for_rebuild, marked_for_rebuild
 from objstore.jobs.healing.sorted_extents import SortedExtents, disk_key
-from objstore.metadata.sqlite import reference_pages
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite import reference_scan_by_page as reference_pages
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.errors import CorruptRecord, DriveUnavailable, ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import DataId, DriveId, linked_data_id

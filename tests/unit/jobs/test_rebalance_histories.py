@@ -23,7 +23,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import NodeId
 from objstore.model.objects import Scheme
-from objstore.replication import migration as rehoming
+from objstore.replication import shard_migration as rehoming
 from objstore.replication import store
 from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways, located, shard_ids

@@ -10,6 +10,7 @@ from threading import get_native_id
 
 import pytest
 
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.disk_lookups import LANE_THREADS, DiskLookups
 from objstore.metadata.nodes.local_reads import UNREAD, LocalReads
 from objstore.metadata.nodes.remote_reads import READING
@@ -17,7 +18,6 @@ from objstore.metadata.partitioning import partition_of
 from objstore.metadata.single_catalog import SingleCatalog
 from objstore.metadata.sqlite.shared_reader import DISK_SLICE_ROWS, LookupKind
 from objstore.metadata.state_machine.commands import OpenShard, SetVersioning
-from objstore.metadata.stores import CatalogStore
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Versioning
 from objstore.operating_system import machine

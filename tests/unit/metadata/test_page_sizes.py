@@ -20,8 +20,8 @@ from objstore.metadata.sqlite.file import (
     open_catalog_writer,
 )
 from objstore.metadata.state_machine.commands import OpenShard
-from objstore.sqlite.file import PAGE_BYTES
 from objstore.sqlite.free_pages import FreePages
+from objstore.sqlite.opening import PAGE_BYTES
 from tests.kit.catalogues.commands import CommandKit
 from tests.kit.catalogues.digests import digest_of
 from tests.kit.catalogues.replica_group import open_group

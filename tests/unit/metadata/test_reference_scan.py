@@ -13,7 +13,7 @@ import pytest
 from objstore.metadata import reference_scan
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.reference_scan import ReferenceScan, ScanProgress
-from objstore.metadata.sqlite import reference_pages
+from objstore.metadata.sqlite import reference_scan_by_page as reference_pages
 from objstore.metadata.state_machine.commands import OpenShard, PutVersion, SetVersioning
 from objstore.model.errors import CorruptRecord
 from objstore.model.objects import ExtentBody, Versioning

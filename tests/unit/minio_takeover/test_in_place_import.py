@@ -15,11 +15,11 @@ from click.testing import CliRunner
 from objstore.cli.main import cli
 from objstore.config.validation import check
 from objstore.config.volumes import STORE_NAME, store_directories
-from objstore.minio_takeover.discard import finish_discarding
 from objstore.minio_takeover.record import inspect_store
 from objstore.minio_takeover.space import needed_bytes
 from objstore.minio_takeover.start import open_with_takeover
 from objstore.minio_takeover.translation import translate
+from objstore.minio_takeover.unfinished_store import finish_discarding
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.operating_system.clock import SystemClock

@@ -9,7 +9,7 @@ import pytest
 
 from objstore.model.limits import GIB
 from objstore.operating_system.free_space import UNKNOWN_BYTES
-from objstore.storage.headroom import usage_of
+from objstore.storage.free_space_reserve import usage_of
 
 TIB = 1024 * GIB
 

@@ -35,7 +35,7 @@ from objstore.placement.ring import pack_table
 from objstore.replication import data_rings
 from objstore.replication.data_rings import open_rings, wanted_ring
 from objstore.replication.placement_report import placement_report
-from objstore.replication.publishing import publish_ring
+from objstore.replication.ring_publishing import publish_ring
 
 TIB = 1 << 40
 

@@ -8,7 +8,7 @@ import pytest
 
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Scheme
-from objstore.replication.write import BlockWrite
+from objstore.replication.write_quorum import BlockWrite
 from tests.kit.fakes.faulty_drive import FaultyDrive
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 

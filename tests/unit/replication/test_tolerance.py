@@ -14,7 +14,7 @@ from objstore.model.errors import DriveUnavailable, QuorumNotReached
 from objstore.model.objects import Scheme
 from objstore.placement import Ring
 from objstore.replication.scheme import scheme_for, scheme_for_nodes, scheme_of_small, write_quorum
-from objstore.replication.write import BlockWrite
+from objstore.replication.write_quorum import BlockWrite
 from objstore.storage.offline_drive import OfflineDrive
 from tests.unit.replication.test_cluster_placement import play
 

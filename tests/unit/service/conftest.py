@@ -15,8 +15,8 @@ from objstore.api.body import RequestBody
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.encryption.key_service import KeyService
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
-from objstore.metadata.stores import CatalogStore
 from objstore.model.checksums.algorithms import Checksum, ChecksumType
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, BucketName, CanonicalId, DriveId, ObjectKey

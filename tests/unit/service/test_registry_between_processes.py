@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
-from objstore.metadata.stores import CatalogStore
 from objstore.model.instant import Instant
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry

@@ -11,8 +11,8 @@ import pytest
 
 from objstore.model.limits import MIB
 from objstore.operating_system import machine
-from objstore.sqlite.file import open_reader, open_writer
 from objstore.sqlite.free_pages import RECLAIM_BYTES_MIN, STEP_TRUNKS_MIN, FreePages
+from objstore.sqlite.opening import open_reader, open_writer
 
 ROW_BYTES = 10_000
 

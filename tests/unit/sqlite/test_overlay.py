@@ -9,8 +9,8 @@ import pytest
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
 from objstore.metadata.sqlite.shared_reader import SharedReader
 from objstore.sqlite.cached_reads import cached_vfs
+from objstore.sqlite.direct_page_reads import PageFile
 from objstore.sqlite.overlay import overlaid, overlay
-from objstore.sqlite.page_file import PageFile
 from tests.kit.fakes.cold_cache import ColdCache
 from tests.needs import require
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import apsw
 import pytest
 
+from objstore.sqlite.direct_page_reads import PageFile
 from objstore.sqlite.free_pages import FreePages
-from objstore.sqlite.page_file import PageFile
 from objstore.sqlite.page_watch import PageWatch, watched
 from objstore.sqlite.tree_scan import FIRST_KEY, LAST_KEY, Gap, TreeScan, Wanted
 from tests.needs import require
@@ -102,7 +102,7 @@ def change(connection, numbers, free_pages):
 @pytest.mark.parametrize("page_bytes", [512, 4096, 16_384])
 def test_each_row_is_returned_as_it_was_or_lies_in_a_gap(connection, tmp_path, monkeypatch):
     monkeypatch.setattr("objstore.sqlite.free_pages.RECLAIM_BYTES_MIN", 0)
-    monkeypatch.setattr("objstore.sqlite.page_file._READ_BYTES_MAX", 16_384)
+    monkeypatch.setattr("objstore.sqlite.direct_page_reads._READ_BYTES_MAX", 16_384)
     free_pages, rows_count, gaps_count = FreePages(connection, tmp_path / "a.sqlite"), 0, 0
     for seed in range(scaled(12, 300)):
         numbers, found, gaps = random.Random(seed), set(), []

@@ -11,13 +11,13 @@ from contextlib import closing
 import pytest
 
 from objstore.operating_system import machine
-from objstore.sqlite.file import open_reader, open_writer
+from objstore.sqlite.opening import open_reader, open_writer
 from objstore.sqlite.wal_index import index_of
 
 READ = """
 import pathlib, sys
 from objstore.operating_system import machine
-from objstore.sqlite.file import open_reader
+from objstore.sqlite.opening import open_reader
 from objstore.sqlite.wal_index import index_of
 machine.is_copy_on_write = lambda _: True
 reader = open_reader(path := pathlib.Path(sys.argv[1]), cache_kib=64)

@@ -16,7 +16,7 @@ from objstore.storage import (
     ShardId,
     format_drive,
 )
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 
 
 class FixedClock:

@@ -17,7 +17,7 @@ from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES
 from objstore.storage.layout import shard_path
 from objstore.storage.read_history import DIRECT_READS_MAX
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 
 PAYLOAD = os.urandom(MIB)
 RANGES = [(0, MIB), (0, 1), (CHUNK_BYTES - 1, 2), (9 * CHUNK_BYTES + 5, 70_000), (MIB - 1, 1)]

@@ -14,7 +14,7 @@ from objstore.storage.drive import DriveIdentity
 from objstore.storage.format import NewShard, ShardHeader, ShardId
 from objstore.storage.layout import format_drive, shard_path
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 from tests.kit.machines.corruptions import flip
 
 

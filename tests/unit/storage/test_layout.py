@@ -10,7 +10,7 @@ from objstore.model.errors import DriveUnavailable
 from objstore.model.names import NodeId
 from objstore.storage.layout import format_drive, read_identity
 from objstore.storage.node_mark import write_node
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 
 def test_format_creates_the_identity_file_and_all_shard_subdirectories(tmp_path, identity):

@@ -12,7 +12,7 @@ from objstore.storage import shard_directory
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.format import NewShard, ShardHeader, ShardId
 from objstore.storage.layout import format_drive
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 
 
 def test_shard_write_recreates_deleted_subdirectories_only_once_the_drive_directory_has_stopped_changing(

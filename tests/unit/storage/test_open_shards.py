@@ -17,7 +17,7 @@ from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES, directory_name
 from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards
 from objstore.storage.read_history import DIRECT_READS_MAX
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import SYSTEM, System
+from objstore.storage.system_calls import SYSTEM, System
 
 PAYLOAD = os.urandom(3 * CHUNK_BYTES + 1000)
 

@@ -15,7 +15,7 @@ from objstore.model.names import DataId, DriveId, linked_data_id
 from objstore.storage import origins
 from objstore.storage.layout import ORIGINS_NAME, format_drive, shard_path
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 from tests.unit.storage.test_shard_directory import Power, Scripted
 
 ORIGIN, BODY = DataId(b"\x01" * 16), b"shared bytes" * 1000

@@ -21,7 +21,7 @@ from objstore.model.errors import DriveUnavailable, ShardMissing, StorageFull
 from objstore.storage import DriveSettings, PosixDrive
 from objstore.storage.read_history import DIRECT_READS_MAX
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 
 def test_second_open_of_a_directory_is_rejected(open_drive, tmp_path):

@@ -22,7 +22,7 @@ from objstore.storage.drive import DriveUsage
 from objstore.storage.format import PREFIX_BYTES, directory_name, encode_prefix
 from objstore.storage.layout import format_drive
 from objstore.storage.shard_directory import ShardDirectory
-from objstore.storage.system import System
+from objstore.storage.system_calls import System
 
 CALLS = (
     "open_unnamed",

@@ -9,7 +9,7 @@ import pytest
 
 from objstore.model.instant import Instant
 from objstore.storage import trash as module
-from objstore.storage.system import SYSTEM, System
+from objstore.storage.system_calls import SYSTEM, System
 from objstore.storage.trash import Trash, trash_paths
 
 HOUR = 3_600_000

@@ -20,6 +20,7 @@ import apsw
 import structlog
 
 from objstore.consensus import Epoch, ReplicaId
+from objstore.metadata.catalog_files import Store
 from objstore.metadata.replicas.events import (
     CannotLead,
     Damaged,
@@ -34,18 +35,17 @@ from objstore.metadata.replicas.events import (
     TransferReady,
     Unreadable,
 )
-from objstore.metadata.replicas.hosting.low_drives import LowDrives
-from objstore.metadata.replicas.hosting.offline import OfflineReplicas
+from objstore.metadata.replicas.hosting.damaged_replicas import ReplicaTrust, is_unreadable
+from objstore.metadata.replicas.hosting.file_probe import probe_file
+from objstore.metadata.replicas.hosting.low_space import LowDrives
+from objstore.metadata.replicas.hosting.offline_log_retention import OfflineReplicas
 from objstore.metadata.replicas.hosting.partition_members import PartitionMembers
-from objstore.metadata.replicas.hosting.probe import probe_file
 from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics, replica_statistics
-from objstore.metadata.replicas.hosting.trust import ReplicaTrust, is_unreadable
 from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
-from objstore.metadata.replicas.leadership.plan import with_majority_in
+from objstore.metadata.replicas.leadership.partition_plan import with_majority_in
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.stores import Store
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
 from objstore.model.versioned import is_seal_error

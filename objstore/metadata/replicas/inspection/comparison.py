@@ -24,7 +24,7 @@ from objstore.metadata.sqlite.partition_rows import SliceDigest, read_slices
 from objstore.metadata.sqlite.read_ahead import ReadAhead
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
-from objstore.metadata.sqlite.superseded import DamageHistory
+from objstore.metadata.sqlite.superseded_damage import DamageHistory
 from objstore.model.names import DriveId, PartitionId
 from objstore.sqlite.long_read import LongReadStopped, long_read
 

@@ -19,12 +19,12 @@ from typing import Final, Protocol, cast
 from zlib import crc32
 
 from objstore.consensus import Entry, EntryKind
+from objstore.metadata.catalog_files import Store
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.partition import read_entry
 from objstore.metadata.replicas.reads.key_shares import RANGES_COUNT
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.state_machine.commands import AdvanceLog, ForgetGarbage, RaiseFence
-from objstore.metadata.stores import Store
 from objstore.model.names import PartitionId
 from objstore.model.restore_window import object_key_of
 from objstore.rpc.shared_page import FOLLOWER_WORD, WORDS_COUNT, Words

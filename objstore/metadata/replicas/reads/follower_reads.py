@@ -11,13 +11,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
+from objstore.metadata.catalog_files import Store
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.reads.follower_board import FollowerTable, follower_of, is_confirmed
 from objstore.metadata.replicas.reads.key_shares import KeyShares
 from objstore.metadata.replicas.reads.read_thread import FileFault, ReadThread, ReplicaFiles
 from objstore.metadata.routing import Read, Route
-from objstore.metadata.stores import Store
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord

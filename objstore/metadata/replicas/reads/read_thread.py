@@ -26,16 +26,16 @@ from typing import Any, Final, Generic, TypeVar
 
 import apsw
 
+from objstore.metadata.catalog_files import Store
 from objstore.metadata.disk_lookups import TURN_S, WATCH_EVERY_S, DiskLookups
 from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.shared_reader import ACCESS, LookupKind
-from objstore.metadata.stores import Store
 from objstore.model.errors import Corrupt, DriveUnavailable
 from objstore.model.names import PartitionId
 from objstore.runtime import timeouts
 from objstore.sqlite.cached_reads import WouldBlock
-from objstore.sqlite.progress import ThreadProgress
+from objstore.sqlite.io_progress import ThreadProgress
 
 __all__ = ["FileFault", "ReadThread", "ReplicaFiles"]
 

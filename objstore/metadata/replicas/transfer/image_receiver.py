@@ -1,6 +1,6 @@
 """The interface for receiving a partition's image, and its in-process implementation.
 
-The implementation for a receiver on another node is in `metadata.nodes.copies`.
+The implementation for a receiver on another node is in `metadata.nodes.image_transfers`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from objstore.metadata.sqlite.partition_rows import CopyId, Slice
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
-from objstore.storage.headroom import usage_of
+from objstore.storage.free_space_reserve import usage_of
 
 __all__ = ["STAGE_S", "ImageReceiver", "LocalReceiver", "StagingStore"]
 

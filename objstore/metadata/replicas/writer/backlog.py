@@ -15,8 +15,8 @@ from zlib import crc32
 from objstore.consensus import Ready, ReplicaId, Role
 from objstore.consensus.messages import AppendReply
 from objstore.metadata.replicas.partition import PartitionReplica, commands_in
-from objstore.metadata.replicas.writer.pace import ApplyPace
-from objstore.metadata.replicas.writer.throttle import ReplyThrottle
+from objstore.metadata.replicas.writer.apply_speed import ApplyPace
+from objstore.metadata.replicas.writer.follower_throttle import ReplyThrottle
 from objstore.model.names import PartitionId
 
 __all__ = ["ApplyBacklog"]

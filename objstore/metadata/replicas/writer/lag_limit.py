@@ -15,7 +15,7 @@ from typing import Final
 from objstore.consensus import PartitionLog, ReplicaId, Role
 from objstore.metadata.replicas.events import Proposal
 from objstore.metadata.replicas.partition import PartitionReplica
-from objstore.metadata.replicas.writer.pace import GROUP_COMMANDS, SEEKING_GROUP_COMMANDS
+from objstore.metadata.replicas.writer.apply_speed import GROUP_COMMANDS, SEEKING_GROUP_COMMANDS
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId

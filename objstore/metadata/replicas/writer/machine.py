@@ -29,8 +29,8 @@ from typing import Any, Final
 import apsw
 
 from objstore.consensus import Epoch, Message, PartitionLog, Ready, ReplicaId, ReplicaImage, Role
+from objstore.consensus.log_positions import LogPosition
 from objstore.consensus.messages import AppendRequest, InstallImage
-from objstore.consensus.positions import LogPosition
 from objstore.consensus.progress import IMAGE
 from objstore.metadata.replicas.events import (
     Bootstrap,
@@ -58,7 +58,7 @@ from objstore.metadata.replicas.events import (
     TransferReady,
     Unreadable,
 )
-from objstore.metadata.replicas.leadership.plan import keeps_quorum, next_change
+from objstore.metadata.replicas.leadership.partition_plan import keeps_quorum, next_change
 from objstore.metadata.replicas.log import ReplicaLog, is_one_statement
 from objstore.metadata.replicas.partition import (
     PartitionReplica,
@@ -66,12 +66,12 @@ from objstore.metadata.replicas.partition import (
     encode_commands,
     log_config,
 )
+from objstore.metadata.replicas.writer.apply_speed import ApplyPace
 from objstore.metadata.replicas.writer.applying import DamagedError, EntryApplier, PoisonError
 from objstore.metadata.replicas.writer.backlog import ApplyBacklog
-from objstore.metadata.replicas.writer.history import LogHistory
 from objstore.metadata.replicas.writer.image_installer import ImageInstaller
 from objstore.metadata.replicas.writer.lag_limit import LagLimit
-from objstore.metadata.replicas.writer.pace import ApplyPace
+from objstore.metadata.replicas.writer.log_retention import LogHistory
 from objstore.metadata.replicas.writer.settled import SettledReplicas
 from objstore.metadata.replicas.writer.transaction import Transaction
 from objstore.metadata.sqlite.packed_records import PackingPermit

@@ -8,8 +8,8 @@ from contextlib import suppress
 import apsw
 
 from objstore.metadata.replicas.partition import PartitionReplica
+from objstore.metadata.replicas.writer.apply_speed import SEEKING_GROUP_COMMANDS
 from objstore.metadata.replicas.writer.backlog import ApplyBacklog
-from objstore.metadata.replicas.writer.pace import SEEKING_GROUP_COMMANDS
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.applier import keys_of
 from objstore.model.errors import ObjstoreError

@@ -13,7 +13,7 @@ from time import monotonic
 from typing import Final, cast
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.batching import CommitBatching
+from objstore.metadata.commit_batching import CommitBatching
 from objstore.metadata.commit_signals import signal_commits
 from objstore.metadata.replicas.events import Event, Proposal
 from objstore.metadata.sqlite.applier import Answer
@@ -22,7 +22,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.progress import ThreadProgress
+from objstore.sqlite.io_progress import ThreadProgress
 
 __all__ = ["EventQueue", "PendingCommands"]
 

@@ -30,11 +30,15 @@ from objstore.metadata.nodes.replication_status import (
     ReplicationStatus,
     ReplicationStatusBoard,
 )
-from objstore.metadata.replicas.leadership.plan import keeps_quorum, matches_target, next_change
+from objstore.metadata.replicas.leadership.partition_plan import (
+    keeps_quorum,
+    matches_target,
+    next_change,
+)
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId, PartitionId
-from objstore.replication.publishing import publish_ring
+from objstore.replication.ring_publishing import publish_ring
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.router import Router
 from objstore.runtime.tasks import supervise

@@ -29,7 +29,7 @@ from objstore.cli.main import cli
 from objstore.drive_management.startup.read_only import read_files, require_unchanged
 from objstore.health.readiness_probe import ask_readiness
 from objstore.model.startup import StartupError
-from objstore.sqlite.file import open_reader
+from objstore.sqlite.opening import open_reader
 from objstore.storage.layout import IDENTITY_NAME, LAST_BACKUP_NAME
 from objstore.storage.posix_drive import is_served
 from tests.http.conftest import open_web

@@ -329,7 +329,7 @@ def test_replica_on_a_full_drive_frees_its_reserved_ballast_space_and_keeps_writ
 
 
 def test_opening_replicas_on_drives_without_free_inodes_raises_storage_full(tmp_path, monkeypatch):
-    monkeypatch.setattr("objstore.sqlite.file._has_inodes", lambda _path: False)
+    monkeypatch.setattr("objstore.sqlite.opening._has_inodes", lambda _path: False)
 
     async def scenario():
         with pytest.raises(StorageFull, match="inodes"):

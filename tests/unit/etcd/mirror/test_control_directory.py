@@ -19,11 +19,11 @@ from objstore.drive_management.directories import DataDirectory
 from objstore.drive_management.startup.control_mirror import mirror_in
 from objstore.drive_management.startup.plan import OUTDATED
 from objstore.etcd.cluster_control import open_mirror
-from objstore.etcd.mirror import directory as placement
+from objstore.etcd.mirror import drive_placement as placement
 from objstore.etcd.mirror import files as mirror_files
-from objstore.etcd.mirror.directory import ControlDirectory, control_task, mirror_file
+from objstore.etcd.mirror.drive_placement import ControlDirectory, control_task, mirror_file
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
-from objstore.etcd.mirror.location import ControlLocation, has_member, locate_control
+from objstore.etcd.mirror.startup_location import ControlLocation, has_member, locate_control
 from objstore.model.errors import CorruptRecord
 from objstore.operating_system.hung_directories import survey
 from objstore.storage.drive import DriveIdentity

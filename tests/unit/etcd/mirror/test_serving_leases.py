@@ -15,8 +15,8 @@ from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.store import Item
 from objstore.cluster.control.view import ControlView, Write
 from objstore.cluster.nodes import GATEWAY, STORAGE, record_node
+from objstore.etcd.mirror.peer_sync import BEHIND_S
 from objstore.etcd.mirror.serving_leases import LEASES
-from objstore.etcd.mirror.sync import BEHIND_S
 from objstore.model.errors import Unavailable
 from objstore.rpc.router import Router
 from objstore.runtime.tasks import background

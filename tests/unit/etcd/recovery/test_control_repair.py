@@ -15,10 +15,10 @@ from objstore.cluster.control import lineage
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.lineage import REPAIRS, ControlDump, Fork, contains, make_stamp
 from objstore.cluster.control.store import CLUSTER_KEY, Item
-from objstore.etcd.recovery import merge as control_merge
-from objstore.etcd.recovery.backup import recovered_content
-from objstore.etcd.recovery.merge import merge
-from objstore.etcd.recovery.repair import RESOLVE, ControlRepair
+from objstore.etcd.recovery import rollback_merge as control_merge
+from objstore.etcd.recovery.backup_file import recovered_content
+from objstore.etcd.recovery.rollback_merge import merge
+from objstore.etcd.recovery.rollback_repair import RESOLVE, ControlRepair
 from objstore.metadata.replicas.leadership.leader_assignments import (
     LeaderAssignment,
     decode_assignments,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from objstore.api.minio.encryption import derive_key, encrypt
+from objstore.api.minio.body_encryption import derive_key, encrypt
 from objstore.importer.minio.encryption import (
     ObjectKey,
     decrypt_config,

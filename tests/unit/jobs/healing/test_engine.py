@@ -15,8 +15,8 @@ from objstore.jobs.healing.rebalance_progress import read_progress
 from objstore.jobs.healing.rebuild import Rebuilder, mark_for_rebuild, marked_for_rebuild
 from objstore.jobs.healing.repair import MoveGuard
 from objstore.jobs.healing.throttle import HealThrottle, duty_percent
-from objstore.metadata.sqlite.reference_pages import ScanStep
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
+from objstore.metadata.sqlite.reference_scan_by_page import ScanStep
 from objstore.model.errors import Unavailable, UnreadableData
 from objstore.model.limits import MIB
 from objstore.model.names import DataId

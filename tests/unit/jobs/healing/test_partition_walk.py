@@ -13,7 +13,7 @@ import pytest
 from objstore.cluster.rings import is_balanced
 from objstore.jobs.healing import partition_walk, rebalance
 from objstore.jobs.healing.partition_walk import PartitionWalk
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import ReferencePosition
 from objstore.model.errors import Unavailable
 from objstore.model.objects import Versioning
 from objstore.model.restore_window import RESERVED

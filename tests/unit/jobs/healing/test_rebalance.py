@@ -18,7 +18,7 @@ from objstore.model.names import DataId
 from objstore.model.objects import Extent, Scheme, Versioning
 from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways
-from objstore.replication.migration import ExtentPlacement
+from objstore.replication.shard_migration import ExtentPlacement
 from objstore.s3.objects.storage_class import REDUCED
 from objstore.storage.drive import DriveUsage
 from tests.kit.fakes.plain_ring import PlainRing

@@ -10,8 +10,8 @@ from structlog.testing import capture_logs
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.jobs.healing.rebuild import Rebuilder, mark_for_rebuild
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.sqlite.reference_pages import ScanStep
-from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_key import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_scan_by_page import ScanStep
 from objstore.model.errors import DriveUnavailable, QuorumNotReached, UnreadableData
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, Misplaced, Scheme

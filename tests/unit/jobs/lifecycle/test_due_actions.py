@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from objstore.jobs.job import JobState
 from objstore.jobs.lifecycle.due_actions import LifecycleContext, LifecycleJob, lifecycle_gauges
 from objstore.jobs.lifecycle.transitions import TransitionJob
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.state_machine.commands import (
@@ -27,7 +28,6 @@ from objstore.metadata.state_machine.commands import (
     TransitionVersion,
 )
 from objstore.metadata.state_machine.lifecycle_walk import WALK_ROWS
-from objstore.metadata.stores import CatalogStore
 from objstore.model.buckets.settings import BucketSettings
 from objstore.model.errors import DriveUnavailable, StorageFull, UpgradeIncomplete
 from objstore.model.instant import MS_PER_DAY

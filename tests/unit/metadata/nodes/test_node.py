@@ -78,7 +78,7 @@ def test_write_through_any_node_is_visible_on_all_nodes(tmp_path):
 def test_any_node_scans_the_references_of_all_leaders(tmp_path, monkeypatch, is_released):
     """A node of release 0.5.0 lacks the method, and its partitions are walked by key."""
     require("descriptors")
-    monkeypatch.setattr("objstore.metadata.sqlite.reference_pages.ROWS_MIN", 1)
+    monkeypatch.setattr("objstore.metadata.sqlite.reference_scan_by_page.ROWS_MIN", 1)
     if is_released:
         register = Router.register
         monkeypatch.setattr(

@@ -6,7 +6,7 @@ import asyncio
 
 from objstore.consensus import Entry
 from objstore.consensus.messages import AppendRequest
-from objstore.metadata.nodes.copies import CopyService, RemoteTarget
+from objstore.metadata.nodes.image_transfers import CopyService, RemoteTarget
 from objstore.metadata.nodes.transport import NodeTransport
 from objstore.metadata.replicas.partition import encode_commands, read_entry
 from objstore.metadata.replicas.transfer.image_receiver import LocalReceiver

@@ -10,7 +10,7 @@ from objstore.metadata.nodes.settled_board import SETTLED
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
 from objstore.metadata.replicas.leadership import leader_assignments as leader_names
 from objstore.metadata.state_machine.commands import OpenShard
-from objstore.metadata.workers.replicas import WorkerReplicas
+from objstore.metadata.workers.replicated_catalog import WorkerReplicas
 from objstore.rpc.shared_page import SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.node_group import PARTITIONS, Link, open_nodes

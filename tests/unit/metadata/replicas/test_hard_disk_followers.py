@@ -9,10 +9,10 @@ import pytest
 
 from objstore.consensus import Epoch, Membership, ReplicaId
 from objstore.metadata.replicas.events import Bootstrap, Deliver, Lead, Proposal
+from objstore.metadata.replicas.writer.apply_speed import SEEKING_GROUP_COMMANDS as GROUP
 from objstore.metadata.replicas.writer.backlog import BEHIND_S
 from objstore.metadata.replicas.writer.lag_limit import LAG_ENTRIES, SILENT_MS
 from objstore.metadata.replicas.writer.machine import ReplicaMachine
-from objstore.metadata.replicas.writer.pace import SEEKING_GROUP_COMMANDS as GROUP
 from objstore.metadata.replicas.writer.prefetch import Prefetcher
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.state_machine.commands import OpenShard

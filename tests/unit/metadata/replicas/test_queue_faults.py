@@ -8,7 +8,7 @@ import apsw
 import pytest
 
 from objstore.metadata import partitioning
-from objstore.metadata.replicas.hosting import trust
+from objstore.metadata.replicas.hosting import damaged_replicas as trust
 from tests.kit.catalogues.replica_group import open_group
 from tests.kit.waiting import until
 

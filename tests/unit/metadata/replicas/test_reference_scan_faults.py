@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from objstore.metadata.reference_scan import ReferenceScan, ScanProgress
-from objstore.metadata.sqlite import reference_pages
+from objstore.metadata.sqlite import reference_scan_by_page as reference_pages
 from objstore.metadata.state_machine.commands import BeginSnapshot, OpenShard, SetVersioning
 from objstore.model.objects import Versioning
 from tests.kit.catalogues.commands import CommandKit
@@ -101,7 +101,7 @@ def test_no_reference_is_missed(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(reference_pages, "ROWS_MIN", 1)
     monkeypatch.setattr(reference_pages, "STEP_PAGES_MAX", 4)
     monkeypatch.setattr(reference_pages, "_SUBTREES", 1 << seed % 7)
-    monkeypatch.setattr("objstore.sqlite.page_file._READ_BYTES_MAX", 4096)
+    monkeypatch.setattr("objstore.sqlite.direct_page_reads._READ_BYTES_MAX", 4096)
 
     async def run():
         async with open_group(tmp_path) as group:

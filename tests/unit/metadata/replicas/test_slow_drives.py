@@ -15,7 +15,7 @@ from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas import partition
 from objstore.metadata.replicas.events import Bootstrap, Deliver
 from objstore.metadata.replicas.partition import encode_commands
-from objstore.metadata.replicas.writer import pace
+from objstore.metadata.replicas.writer import apply_speed as pace
 from objstore.metadata.replicas.writer.backlog import BEHIND_S
 from objstore.metadata.replicas.writer.machine import ReplicaMachine
 from objstore.metadata.replicas.writer.prefetch import Prefetcher

@@ -37,7 +37,7 @@ def test_startup_does_not_import_sqlalchemy(tmp_path):
     path = tmp_path / "catalog.sqlite"
     program = (
         "import sys; from pathlib import Path;"
-        "from objstore.metadata.stores import CatalogStore;"
+        "from objstore.metadata.catalog_files import CatalogStore;"
         "CatalogStore(Path(sys.argv[1]), on_fatal=print);"
         "sys.exit('sqlalchemy' in sys.modules)"
     )

@@ -16,7 +16,7 @@ from objstore.metadata.sqlite.partition_rows import PartitionScan, read_slices
 from objstore.metadata.sqlite.partition_tables import OF_BUCKET, OF_PARTITION, present
 from objstore.metadata.sqlite.row_buffer import InlineIds
 from objstore.metadata.sqlite.row_changes import RowChanges
-from objstore.sqlite.format import extend, format_of
+from objstore.sqlite.format_versions import extend, format_of
 
 PARTITION, OTHER, COPY = 7, 8, ("source", 1)
 HISTORIES = int(os.environ.get("OBJSTORE_HISTORIES", "40"))

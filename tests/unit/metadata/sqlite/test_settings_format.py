@@ -9,6 +9,7 @@ import apsw.ext
 import pytest
 
 from objstore.integrity.scrub import rows as scrub_rows
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite import row_scan, statements
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
@@ -30,14 +31,13 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.metadata.state_machine.records import DueEntry
 from objstore.metadata.state_machine.tombstones import GRACE_MS
-from objstore.metadata.stores import CatalogStore
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.model.buckets.replication import Replication
 from objstore.model.buckets.settings import BucketSettings
 from objstore.model.changes import FeedSettings
 from objstore.model.objects import Versioning
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.format import format_of
+from objstore.sqlite.format_versions import format_of
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.digests import digest_of
 from tests.kit.fakes.memory_state import MemoryState

@@ -21,7 +21,7 @@ from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.names import NodeId
 from objstore.node_management.changes.requests import ChangeRequest, RingChanges
 from objstore.replication.data_rings import open_rings, read_rings
-from objstore.replication.publishing import publish_ring
+from objstore.replication.ring_publishing import publish_ring
 from tests.unit.node_management.conftest import add_node, address_of, addresses
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")

@@ -18,7 +18,7 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.config.settings import ClusterSettings
 from objstore.etcd.initial_members import NodeAddress, initial_cluster_option
 from objstore.etcd.member.files import MemberFiles
-from objstore.etcd.mirror.location import ControlLocation
+from objstore.etcd.mirror.startup_location import ControlLocation
 from objstore.model.errors import Unavailable
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError

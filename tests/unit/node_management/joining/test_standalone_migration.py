@@ -25,7 +25,7 @@ from objstore.node_management.joining.standalone_migration import forget_control
 from objstore.node_management.local.replicas import STORES
 from objstore.operating_system.clock import SystemClock
 from objstore.storage.layout import read_identity
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 from tests.kit.machines.old_stores import unpack_store
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")

@@ -12,7 +12,7 @@ from objstore.jobs.healing.rebuild import mark_for_rebuild, marked_for_rebuild
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.hosting.discard_check import ReplicaProgress
 from objstore.metadata.replicas.log import LogEnd
-from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.reference_scan_by_key import Reference
 from objstore.model.errors import DriveUnavailable, ShardMissing
 from objstore.model.objects import Scheme
 from objstore.node_management.local import drive_rollback

@@ -15,7 +15,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteContr
 from objstore.cluster.drive_records import DRIVES, records_in
 from objstore.cluster.nodes import GATEWAY, NEW, NODES, REMOVED, list_nodes, record_node
 from objstore.config.settings import build_settings
-from objstore.drive_management.cluster_drives import DIRECTORIES, register_drives
+from objstore.drive_management.remote_drives import DIRECTORIES, register_drives
 from objstore.drive_management.startup.control_mirror import FOLDER
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import NodeId
@@ -33,7 +33,7 @@ from objstore.node_management.local.drives import (
 )
 from objstore.operating_system.clock import SystemClock
 from objstore.runtime.tasks import background
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 from tests.kit.fakes.router_client import RouterClient, router_with
 from tests.kit.machines.files import fingerprint, swap
 from tests.unit.node_management.conftest import add_node

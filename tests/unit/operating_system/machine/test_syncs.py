@@ -11,8 +11,8 @@ from contextlib import closing
 import pytest
 
 from objstore.operating_system import machine
-from objstore.sqlite.file import open_reader, open_writer
-from objstore.storage.publish import replace_file
+from objstore.sqlite.opening import open_reader, open_writer
+from objstore.storage.atomic_files import replace_file
 
 F_FULLFSYNC = 51
 

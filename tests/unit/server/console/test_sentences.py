@@ -12,7 +12,7 @@ import objstore
 from objstore.cluster.peers import handshake as greeting
 from objstore.cluster.peers import peer
 from objstore.drive_management.monitoring import monitor as drive_watch
-from objstore.drive_management.monitoring.degraded import (
+from objstore.drive_management.monitoring.readiness_messages import (
     Availability,
     degraded_state,
     unavailable_reason,

@@ -12,8 +12,8 @@ from objstore.cluster.control.lease import serving_check
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret, build_settings
+from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.lookups import SqlCatalog
-from objstore.metadata.stores import CatalogStore
 from objstore.model.instant import Instant
 from objstore.observability.metrics import Metrics
 from objstore.operating_system.clock import SystemClock

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 
 from objstore.drive_management.directories import DataDirectories
-from objstore.drive_management.published import PublishedDirectory, published_directories
+from objstore.drive_management.drive_list import PublishedDirectory, published_directories
 from objstore.model.instant import Instant
 from objstore.server.workers.drive_updates import FollowedDirectories, register_drive_failures
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
-from objstore.storage.system import SYSTEM
+from objstore.storage.system_calls import SYSTEM
 from tests.kit.fakes.router_client import router_with
 
 

@@ -19,7 +19,7 @@ from objstore.metadata.replicas.reads import key_shares
 from objstore.metadata.replicas.reads.follower_board import follower_of
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import OpenShard, SetVersioning
-from objstore.metadata.workers.replicas import WorkerReplicas
+from objstore.metadata.workers.replicated_catalog import WorkerReplicas
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import register_replica_writer
 from objstore.model.drive_roles import is_catalog_drive
