@@ -38,7 +38,7 @@ def sentences():
     one, other = (node(name, nodes=("a", name)) for name in "bc")
     yield greeting.lists_differ(one.about, other.about)
     yield str(one.secret_mismatch("a"))
-    yield removal._WHAT_TO_DO
+    yield removal._REMOVED_NOTICE
     yield from (state.value for state in drive_watch.DriveState if state.name != "FINE")
     source = Path(drive_watch.__file__).read_text(encoding="utf-8")
     yield from (*RAISED.findall(source), *TAKEN_OUT.findall(source))
