@@ -141,6 +141,7 @@ class Cleanup:
     def _require_plain_files_in_store(self) -> None:
         """Raise `StartupError` if the content of a plain file differs from its object in the store.
 
+        A plain file holds an object's bytes as they are, not in MinIO's erasure format.
         Without the import's digest, only this shows that no file was edited under its old size and date.
         """
         for drive in self._drives:
@@ -237,8 +238,11 @@ class _Drive:
         `content_digest` is the import's digest of the plain files. If it is None, only names, sizes and dates are compared.
         """
         if self._is_resumed:
-            return True
+            return (
+                True  # An interrupted cleanup has verified the drive, and may have removed files.
+            )
         self._verified = self._walk()
+        # The portable fingerprint is a hash of all names, sizes and dates. The import has recorded one for each drive.
         if self._verified.portable not in self._record.fingerprints:
             return False
         if content_digest is None:
@@ -311,7 +315,11 @@ class _Drive:
         return digest == listed_digest and not has_changed_meanwhile
 
     def _walk(self, list_to: TextIO | None = None) -> _Fingerprints:
-        """Return the current fingerprints of the drive. With `list_to`, also write a JSON line for each object file there."""
+        """Return the current fingerprints of the drive. With `list_to`, also write a JSON line for each object file there.
+
+        Both are sums of a hash of each file. The portable one covers its name, size and date, as in the import record. The strict
+        one also covers its exact times, and is valid only within this process.
+        """
         portable = 0
         strict = 0
         for name, status in compared_files(self.volume, self._record.buckets):

@@ -31,6 +31,7 @@ def first_file_not_in_store(
 ) -> Path | None:
     """Return a plain file whose content does not match the ETag of its object in the store, or None if all match.
 
+    A plain file holds an object's bytes as they are, not in MinIO's erasure format.
     A file also fails to match if a client has since replaced or deleted its object, or if the ETag is no MD5 digest.
     """
     return read_files(directories, partial(_compare, volume, buckets, directories))

@@ -109,6 +109,7 @@ class Findings:
 
     async def _compare_files(self) -> None:
         """Read MinIO's settings and walk its files again, unless they cannot have changed since the last comparison."""
+        # The stamp changes whenever MinIO runs on the volumes, and is much cheaper to read than all files.
         stamp = await asyncio.to_thread(read_stamp, self._volumes)
         has_minio_run = stamp != self.stamp
         if has_minio_run or self._unapplied_settings is None:
@@ -143,18 +144,21 @@ class Findings:
         """Return the state of the volumes of an existing store, without reading its import record again."""
         if self._record.finished_at:
             return state_after_import(volumes, self._record)
+        # No import has created the store. It is SHARED if MinIO's files lie beside it.
         return State.SHARED if any(map(has_minio_data, volumes)) else State.OTHER_STORE
 
     def _state_findings(self, state: State) -> list[Finding]:
         """Return the finding that reports this state of the volumes, or none if the state is in order."""
-        if state is State.IMPORTED and self.change:
+        if state is State.IMPORTED and self.change:  # MinIO's files have changed since the import.
             return [Finding(NOT_IMPORTED, _OUTDATED.format(self.change))]
-        if state is State.CLEANING:
+        if state is State.CLEANING:  # `cleanup-minio` has removed only a part of MinIO's files.
             return [Finding(UNFINISHED, _CLEANING)]
         if state is State.REUSED:
+            # The imported files are gone, and MinIO has since created a new installation in the volumes.
             text = f"{REUSED_REFUSAL.cause}. Next step: {REUSED_REFUSAL.next_step}"
             return [Finding(NOT_IMPORTED, text)]
         if state is State.SHARED:
+            # The volumes have MinIO's files beside a store that was not imported from them.
             return [Finding(NOT_IMPORTED, _SHARED)]
         return []
 

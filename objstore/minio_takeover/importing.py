@@ -303,6 +303,7 @@ def _reason_to_discard(earlier: ImportRecord, current: ImportRecord, report: Pat
     """
     if not report.with_name(JOURNAL_NAME).exists():
         return "the journal of the last attempt is missing"
+    # The stamp changes whenever MinIO runs. A fingerprint is a hash of the names, sizes and dates of one drive's files.
     has_minio_run = earlier.stamp != current.stamp
     has_new_fingerprint = not set(current.fingerprints).issubset(earlier.fingerprints)
     has_lost_bucket = not set(earlier.buckets).issubset(current.buckets)

@@ -107,6 +107,7 @@ class FindingsMonitor:
         state = self._findings.state()
         if state is State.IMPORTED:
             return [Finding("Imported", "from MinIO; the command cleanup-minio removes its files")]
+        # OTHER_STORE is a store that no import has created, in volumes without MinIO's files.
         if state is State.OTHER_STORE and self._is_import_requested:
             text = "OBJSTORE_IMPORT_MINIO: the volumes have a store, and nothing to import"
             return [Finding("IGNORED", text)]

@@ -91,6 +91,7 @@ class MinioSettings:
         for name, rule in self._variables.in_effect().items():
             if rule.effect in _RESTRICTIONS:
                 causes.append(f"a restriction of MinIO cannot be kept: {self._describe(name)}")
+                # The rule's first default is a value that switches the restriction off.
                 switches.append(f"{name}={rule.defaults[0]}")
         if causes:
             raise StartupError(

@@ -93,6 +93,7 @@ def _startable_state(settings: Settings) -> State:
     state, record = read_state(responding(directories))
 
     # An existing store can start without a drive, but an import needs all of them.
+    # OTHER_STORE is a store that no import has created, in volumes without MinIO's files.
     has_servable_store = bool(record.finished_at) or is_cluster or state is State.OTHER_STORE
     if hung and not has_servable_store:
         raise StartupError(f"{hung[0]} hangs", next_step="repair or unmount it, and start again")

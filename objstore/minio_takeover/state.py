@@ -161,19 +161,23 @@ def _state_without_record(
     """Return the state of volumes that have no import record. `is_formatted` says whether they have a store at all."""
     volumes = [volume_of(directory) for directory in directories]
     if not is_formatted and any(map(is_being_cleaned, volumes)):
-        return State.REMAINS
+        return State.REMAINS  # A cleanup has begun, but the imported store is missing.
     if not any(map(has_minio_data, volumes)):
         return State.OTHER_STORE if is_formatted else State.BLANK
     # An import can be killed between formatting its store and writing its record. That store is in a subdirectory of the
     # volumes and has no buckets, so the import can use it. Any other store is not the import's.
     is_in_subdirectory = volumes != list(directories)
     if has_buckets or (is_formatted and not is_in_subdirectory):
-        return State.SHARED
+        return State.SHARED  # MinIO's files lie beside a store that no import has created.
     return State.MINIO
 
 
 def state_after_import(volumes: Sequence[Path], record: ImportRecord) -> State:
-    """Return the state of volumes whose import has finished: `IMPORTED`, `CLEANING`, `CLEANED` or `REUSED`."""
+    """Return the state of volumes whose import has finished: `IMPORTED`, `CLEANING`, `CLEANED` or `REUSED`.
+
+    The first three say whether `cleanup-minio` has removed none, some or all of MinIO's files. `REUSED` means that MinIO has
+    created a new installation in the volumes.
+    """
     minio_drives = [volume for volume in volumes if has_minio_data(volume)]
     if _is_other_installation(minio_drives, record.installation):
         return State.REUSED

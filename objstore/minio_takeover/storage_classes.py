@@ -104,7 +104,9 @@ def _survived_drive_losses(
 def _erasure_set_size(drives_by_node: Sequence[int]) -> int:
     """Return the number of drives that MinIO puts into each erasure set.
 
-    That is the largest divisor of all drives up to 16. MinIO prefers a symmetric size, which uses all nodes alike.
+    The candidates are the divisors of the number of drives, up to 16. MinIO takes the largest *symmetric* one: it is above 1,
+    and a multiple or a divisor of the number of nodes, so it uses all nodes alike. Three nodes with 16 drives each thus get 12,
+    not 16. If no candidate is symmetric, the largest one is used.
     """
     nodes = len(drives_by_node)
     drives = sum(drives_by_node)

@@ -102,9 +102,8 @@ def _translate_once(
     """
     variables = MinioVariables(environ, stored)
     variables.require_supported()
-    variables.text(
-        "MINIO_OPTS"
-    )  # The command has parsed it. Reading it keeps it off the list of ignored variables.
+    # The command has parsed MINIO_OPTS. Reading it keeps it off the list of ignored variables.
+    variables.text("MINIO_OPTS")
     defaults = _defaults_from_minio(variables, options)
     flags = _flags_from_options(options)
 
@@ -241,6 +240,7 @@ def _apply_storage_classes(
         notices.append(storage_classes.reduced_notice(reduced))
 
     storage = settings.storage
+    # "auto" and 1 are the defaults of these two settings.
     is_tolerance_chosen = storage.initial_data_tolerance != "auto" or storage.initial_tolerance != 1
     are_drives_known = len(volumes.nodes) > 1 or not settings.cluster.join
     if is_tolerance_chosen or not are_drives_known:

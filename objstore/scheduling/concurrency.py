@@ -227,7 +227,10 @@ class ConcurrencyLimit:
             self._follow_unlimited_load(last_round)
 
     def _must_start_over(self, last_round: _Round) -> bool:
-        """Return whether to drop the limit and its baseline, because no lane needs a limit or the baseline is outdated."""
+        """Return whether to drop the limit and its baseline, because no lane needs a limit or the baseline is outdated.
+
+        The baseline is the throughput that was measured without a limit. An infinite `_limit_s` means that there is no limit.
+        """
         if not last_round.has_other_requests():
             return True
         # With clearly more requests in flight, the heaviest lane could reach more than the baseline.
@@ -238,7 +241,7 @@ class ConcurrencyLimit:
         return self._tick_at > self._limit_expires_at
 
     def _measure_baseline(self, last_round: _Round) -> None:
-        """Average a round without a limit into the baseline. After enough such rounds, set the first limit."""
+        """Average a round into the baseline, the throughput without a limit. After enough such rounds, set the first limit."""
         self._baseline_rounds += 1
         # This is a running mean. The first round replaces the old baseline completely.
         self._baseline += (last_round.total_throughput - self._baseline) / self._baseline_rounds
@@ -250,7 +253,8 @@ class ConcurrencyLimit:
     def _move_toward_target(self, last_round: _Round) -> None:
         """Adjust a limit that held steps back: raise it if the throughput was below the target, and lower it otherwise.
 
-        The limit falls only while a lighter lane is active. Without one, it always rises.
+        The target is a share of the baseline, the throughput without a limit. The limit falls only while a lighter lane is
+        active. Without one, it always rises.
         """
         throughput = last_round.total_throughput
         others_gain = max(0, last_round.others_throughput - self._others_baseline)

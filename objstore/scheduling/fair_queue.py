@@ -267,13 +267,16 @@ class FairQueue:
         lane.open_count -= 1
         lane.closed_count += 1
 
+        # If clients give up, the lane serves some of its newest requests first, because those can still finish in time.
         if has_given_up:
             lane.newest_first_count += _NEWEST_FIRST_REQUESTS
         if lane.newest_first_count:
             lane.newest_first_count = min(lane.newest_first_count, len(lane.queue))
 
-        # Lanes alternate if the previous request ended in another lane, or if another lane has done
-        # large work in this tick. The slice then becomes short again.
+        # The slice is the work that one iteration of the event loop may start. It grows with the work since
+        # `_charged_at_switch_s`, so setting that makes it short again, and lanes that alternate wait little for each other.
+        # They alternate if the previous request ended in another lane, or if another lane has done large work (`done_s`)
+        # in the current sampling period of `TICK_S`.
         large_lane = self._last_large_lane
         if lane is not self._last_closed_lane or (lane is not large_lane and large_lane.done_s):
             self._last_closed_lane = lane
@@ -416,7 +419,10 @@ class FairQueue:
             asyncio.get_running_loop().call_soon(self._run_slice)
 
     def _run_slice(self) -> None:
-        """Begin a new slice, and spend it on the waiting steps in fair order. This runs at most once per loop iteration."""
+        """Begin a new slice, and spend it on the waiting steps in fair order.
+
+        A slice is the work that one iteration of the event loop may start, so this runs at most once per iteration.
+        """
         self._is_slice_scheduled = False
         now = monotonic()
         # What the last slice has overdrawn is deducted from this one. What it has not used is dropped.
@@ -430,7 +436,10 @@ class FairQueue:
             self._schedule_slice()
 
     def _next_slice_s(self) -> float:
-        """Return the size of the next slice. It is shortest while lanes alternate, and grows as one lane does work alone."""
+        """Return the size of the next slice: the cost of the steps that one iteration of the event loop may start.
+
+        It is shortest while lanes alternate, and grows as one lane does work alone.
+        """
         work_alone_s = self.charged_s - self._charged_at_switch_s
         growth = max(1, work_alone_s / _SLICE_S_MAX)
         return min(_SLICE_S_MAX, _SLICE_S_MIN * growth)

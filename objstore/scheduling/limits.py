@@ -134,11 +134,11 @@ class TokenBucket:
         store = self._store_demand
         if store.processes == 1:
             return self.limit
-        # Aim above the limit while the store has credit, and below it after excess use.
+        # Aim above the limit while the store has credit, because it has used too little. Aim below it after excess use.
         correction = max(_CORRECTED_SHARE_MIN, 1 + self._credit_s / _CORRECTION_S)
         store_rate = self.limit * correction
 
-        # Prompt work is served first. In every process, it gets the same multiple of its last rate.
+        # Prompt work, which needed no waiting, is served first. In every process, it gets the same multiple of its last rate.
         affordable_growth = _PROMPT_SHARE_MAX * store_rate / (store.prompt_per_s or 1)
         growth = min(_PROMPT_GROWTH_MAX, affordable_growth)
         prompt_rate = growth * local.prompt_per_s
@@ -148,7 +148,8 @@ class TokenBucket:
     def _share_of_remainder(self, waiting_count: int) -> float:
         """Return which fraction this process gets of the rate that prompt work leaves over.
 
-        That is the fraction that its `waiting_count` requests are of all that wait in the store, but at least a small even share.
+        Prompt work is the work that needed no waiting. The result is the fraction that this process's `waiting_count` requests
+        are of all that wait in the store, but at least a small even share.
         """
         store = self._store_demand
         waiting_elsewhere = store.waiting - self._local_demand.waiting
@@ -223,7 +224,10 @@ class TokenBucket:
         return demand
 
     def update_share(self, local_demand: Demand, store_demand: Demand) -> None:
-        """Base this process's share on its last report and on the sum of all processes' reports, and update the credit."""
+        """Base this process's share on its last report and on the sum of all processes' reports, and update the credit.
+
+        The credit is how far the store's use is behind the limit, in seconds. `rate` lets the store make up for it.
+        """
         self._refill()  # The time until now still counts at the old rate.
         self._local_demand = local_demand
         self._store_demand = store_demand

@@ -158,7 +158,7 @@ class MemoryBudget:
     def free_bytes(self, key: _Key) -> int:
         """Return how many more bytes an owner may reserve for a use. The result is negative if it is above its ceiling."""
         _owner, use = key
-        if use is Use.SERVER:
+        if use is Use.SERVER:  # Blocks that only wait for the drives may fill the whole budget.
             return self.total_bytes - self.used_bytes
         held_bytes = self._bytes_by_key.get(key, 0)
         if use is Use.SPARE:
@@ -237,6 +237,7 @@ class MemoryBudget:
         """
         _owner, use = key
         if use in (Use.READ, Use.SERVER) and not self._bytes_by_use[use]:
+            # READ is the least that a download needs, and SERVER is for blocks that wait for the drives.
             return True  # The transfers that fill the budget may need this hold to finish.
         checked_size = min(size, self.total_bytes * _CHECKED_SHARE_MAX)
         return checked_size <= self.free_bytes(key)

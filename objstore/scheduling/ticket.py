@@ -175,7 +175,10 @@ class Ticket(Request):
         return self.client.shed_if_overloaded()
 
     def _move_to_large_lane(self) -> None:
-        """End the request's step, and count the request in the large lane of its tenant from now on."""
+        """End the request's step, and count the request in the large lane of its tenant from now on.
+
+        Each tenant has a queue (lane) for small requests and one for large ones, so that the small do not wait behind the large.
+        """
         self.end_turn()
         self.lane.open_count -= 1
         self.lane = self.lane.tenant.large
@@ -279,10 +282,11 @@ class Ticket(Request):
         return has_memory
 
     async def reserve(self, size: int, *, owner: object | None = None) -> None:
-        """Hold at least `size` bytes until the request ends. They count for `owner`, by default for the request's lane.
+        """Hold at least `size` bytes until the request ends. For a closed ticket, this does nothing.
 
-        Only the first reservation of a request waits, and can raise `SlowDown`. Later ones grow the hold at once, because
-        requests that hold memory while they wait for more could block each other. For a closed ticket, this does nothing.
+        The call that creates the request's hold may wait, and can raise `SlowDown`. It also decides whose share of the budget
+        the hold uses: that of `owner`, by default of the request's lane. Later calls ignore `owner`. They grow the hold at once,
+        because requests that hold memory while they wait for more could block each other.
         """
         if self._needed_hold is not None:
             self.count_held(size)

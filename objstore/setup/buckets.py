@@ -188,7 +188,10 @@ class BucketPlanner:
         return bool(exported == json.loads(declared_policy))
 
     def _keep_safeguards(self, name: str, old: dict[str, Any], new: dict[str, Any]) -> None:
-        """If the file may be truncated, delete the safeguards that have left it from `old` and `new`, so that they stay."""
+        """If the file may be truncated, delete the safeguards that have left it from `old` and `new`, so that they stay.
+
+        A safeguard is a setting that only protects the bucket, such as its encryption or a policy that only denies.
+        """
         if not self._plan.may_be_truncated:
             return
         declared_settings = self._plan.declared[f"buckets.{name}"]

@@ -143,7 +143,11 @@ def toml_lines(file: dict[str, Any]) -> Iterator[str]:
 
 
 def _toml_table(heading: str, table: dict[str, Any], *, has_only_documents: bool) -> Iterator[str]:
-    """Yield an empty line, the heading of a TOML table, and the lines of its members."""
+    """Yield an empty line, the heading of a TOML table, and the lines of its members.
+
+    A *document* is a value in AWS's JSON notation, such as a policy. It is written as a multi-line string of JSON, and not as an
+    inline table. `has_only_documents` says that every member is one, whatever its name.
+    """
     yield ""
     yield f"[{heading}]"
     for name, value in table.items():

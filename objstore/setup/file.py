@@ -256,7 +256,7 @@ class _SchemaConverter:
 
     def _convert_or_raise(self, value: Any, expected_type: Any, place: str) -> Any:
         """Return the value as the expected type, or raise `ValueError`. The members of a table record their own problems."""
-        if expected_type == Document:
+        if expected_type == Document:  # A piece of AWS's JSON, such as a policy.
             return self._convert_document(value)
         if expected_type == BucketPolicy:
             return self._convert_bucket_policy(value, place)

@@ -137,7 +137,7 @@ class IamRecords:
             return
         yield from dict(entity.inline).values()
         for arn in entity.attached:
-            if arn in READY_MADE:
+            if arn in READY_MADE:  # A built-in policy.
                 yield READY_MADE[arn]
             elif policy := self.find(Kind.POLICY, name_in_arn(arn)):
                 yield policy.text

@@ -150,7 +150,8 @@ class IdentityPlanner:
     def _restorable_form(self, kind: Kind, manual: Any, present: Any) -> Any:
         """Return the saved `manual` record as it may replace the `present` one, or None if it must not be restored.
 
-        It gets only the keys that both records have, in their present state, so a key that was revoked meanwhile stays revoked.
+        `manual` is the identity as an operator had made it, before a setup file overwrote it. It gets only the keys that both
+        records have, in their present state, so a key that was revoked meanwhile stays revoked.
         """
         if manual.created != present.created:
             return None  # The identity was removed, and this is another one of the same name.
@@ -313,7 +314,7 @@ class IdentityPlanner:
         stored = CODECS[kind].decode(item.value) if item else None
         if stored not in expected_forms:
             raise ConcurrentModification("Another request has changed it meanwhile.")
-        revision = item.revision if item else 0
+        revision = item.revision if item else 0  # 0 requires that the record does not exist.
         if record is None:
             # A final removal would also delete the copy that a start has just saved.
             await self._directory.remove(self._account, kind, name, revision, is_final=False)

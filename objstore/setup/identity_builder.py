@@ -89,7 +89,7 @@ class IdentityBuilder:
 
         if kind is Kind.SERVICE_ACCOUNT:
             account = self._build_service_account(name, old, declared)
-            # A service account whose only key is withheld is not created.
+            # A service account whose only key must stay revoked is not created.
             if account.keys:
                 self._after.items[record_key] = self._with_safeguards(kind, old, account)
             return
@@ -218,7 +218,10 @@ class IdentityBuilder:
     def _build_service_account(
         self, name: str, old: ServiceAccount | None, declared: schema.ServiceAccount
     ) -> ServiceAccount:
-        """Return the declared service account. `old` is None for a new one, which has no key if a start withholds that key."""
+        """Return the declared service account. `old` is None for a new one.
+
+        A new one has no key if that key was revoked and the run is a server's start, which does not restore it.
+        """
         if declared.user == schema.ROOT_USER:
             owner_name = self._root.identity.name
             owner_id = ""
@@ -313,6 +316,7 @@ class IdentityBuilder:
             return self._key_history.is_known_file
         if not is_enabled:
             return False  # A key that is declared as disabled restores no access.
+        # A pair is unrevoked if it is active, was active when a start removed it, or is new to the store.
         return key_pair_of(self._directory, key) not in self._key_history.unrevoked_pairs
 
 

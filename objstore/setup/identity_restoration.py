@@ -165,7 +165,7 @@ class RestorationPlanner:
         self._plan_discards(plan, after)
 
     def _copies_to_save(self, plan: Plan, before: IamRecords, after: IamRecords) -> Iterator[_Copy]:
-        """Yield a copy of each record and each user's key that the run removes.
+        """Yield a copy of each record and each user's key that the run removes, so that a later file can restore them.
 
         A key that moves to another holder is not copied, because the copy would outlive its revocation there.
         """

@@ -115,7 +115,10 @@ class Plan:
         return self.notes + warnings
 
     def report_kept_safeguard(self, place: str) -> None:
-        """Record that the safeguard at `place` stays although it has left the file, and add a warning about it."""
+        """Record that the safeguard at `place` stays although it has left the file, and add a warning about it.
+
+        A safeguard only protects or restricts, as a bucket's encryption or a user's permissions boundary does.
+        """
         self.kept_safeguards.append(place)
         self.warnings.append(
             f"{place} has left the file. It stays, because the file may be truncated: `objstore-node apply FILE` removes it."
@@ -159,7 +162,8 @@ class Plan:
         steps = self.steps
         granting_steps = [step for step in steps if step.stage in (Stage.BUCKETS, Stage.GRANT)]
         if len(granting_steps) == 1:
-            # A single write is atomic. No mix of old and new permissions can arise, so nothing needs to be narrowed.
+            # A single write is atomic. No mix of old and new permissions can arise, so nothing needs to be narrowed,
+            # that is, first reduced to what both the old and the new file allow.
             steps = [step for step in steps if step.stage is not Stage.NARROW]
         return sorted(steps, key=lambda step: step.stage)
 

@@ -59,7 +59,11 @@ class SetupRunner:
         return plan
 
     def _is_fully_applied(self, setup: Setup, last_run: LastRun) -> bool:
-        """Return whether the last run applied this file and these secrets completely, and made no exception."""
+        """Return whether the last run applied this file and these secrets completely, and made no exception.
+
+        A server's start makes two kinds of exception: it leaves revoked keys revoked (`withheld`), and it keeps safeguards that
+        have left a file which may be truncated (`kept`).
+        """
         if last_run.withheld or last_run.kept:
             return False
         return last_run.is_complete and last_run.digest == self.ledger.digest(setup)
@@ -174,7 +178,10 @@ class SetupRunner:
         await self.ledger.save(replace(started, owned=plan.declared, is_complete=True))
 
     async def _mark_keys_and_file(self, setup: Setup, plan: Plan) -> None:
-        """Mark the stored key pairs and the file as known, before a step can remove or replace those keys."""
+        """Mark the stored key pairs and the file as known, before a step can remove or replace those keys.
+
+        *Known* means that the store has had them. A later start can then tell a revoked key pair from a new one.
+        """
         for pair in plan.stored_keys:
             await self._lock.renew()
             await self.ledger.mark_known(pair)
@@ -184,7 +191,11 @@ class SetupRunner:
             await self.ledger.mark_known(setup.file)
 
     async def _write_steps(self, plan: Plan) -> None:
-        """Run the steps in order, and stop at the first error. The error gets the step's place as a note, for `failure_of`."""
+        """Run the steps in order, and stop at the first error. The error gets the step's place as a note, for `failure_of`.
+
+        Each key pair that a step makes valid is marked as known: the ledger records that the store has had it. If such a pair is
+        missing later, it was revoked, and a server's start does not create it again from the file.
+        """
         for step in plan.ordered_steps():
             try:
                 await self._lock.renew()
@@ -199,7 +210,8 @@ class SetupRunner:
 def _required_feature(setup: Setup, plan: Plan) -> Feature:
     """Return the feature that all nodes must support before this run writes.
 
-    A run needs the newer one only if it stores something that the first release with setup files does not know.
+    That is `SETUP_FILES`, unless the run stores something that the first release with setup files does not know: copies of
+    what a start removes, a record of what a start has left undone, or the file's serial.
     """
     sets_copies_aside = any(step.stage is Stage.SET_ASIDE for step in plan.steps)
     if sets_copies_aside or plan.withheld_keys or plan.kept_safeguards or setup.file.serial:

@@ -99,6 +99,7 @@ async def check_serial(ledger: Ledger, setup: Setup, plan: Plan) -> None:
             )
 
     # Rule 6: once another store's file is applied, its serial could make rule 3 reject the right file.
+    # A known file is exempt, because this store has had it before.
     if plan.is_unrelated() and not await ledger.is_known(setup.file):
         raise OutdatedSetup("it shares no bucket or identity with the applied file")
 
@@ -106,7 +107,8 @@ async def check_serial(ledger: Ledger, setup: Setup, plan: Plan) -> None:
 async def may_be_truncated(ledger: Ledger, setup: Setup) -> bool:
     """Return whether a start must assume that the end of the file is missing.
 
-    Two things rule that out: a serial, with which rule 5 detects a truncation, and an earlier run of the same file.
+    Two things rule that out. One is a serial, the file's version number, with which `check_serial` detects a truncation. The
+    other is an earlier run of the same file, which the ledger has then marked as known.
     """
     if setup.file.serial:
         return False

@@ -108,6 +108,7 @@ class ForkedProcess:
         else:
             # The fork server has died. The server exits as soon as its control channel is closed.
             self.returncode = machine.KILLED
+        # An open connection keeps the fork server alive for the next server of this process.
         _keep_connection(self._fork_server_name, self._connection)
         return self.returncode
 

@@ -27,11 +27,11 @@ def command_line(installation: Installation | None = None, *, knows_path: bool =
     `knows_path=False` if the server gets a PYTHONPATH of its own instead of this process's. That one is searched first as usual.
     """
     installation = installation or find_installation()
-    shell_path = ""
+    shell_pythonpath = ""
     if knows_path and installation.is_own:
-        shell_path = os.environ.get("PYTHONPATH", "")
+        shell_pythonpath = os.environ.get("PYTHONPATH", "")
     launcher = installation.package / "testing" / "process" / "launch.py"
-    return [installation.python, "-P", str(launcher), shell_path]
+    return [installation.python, "-P", str(launcher), shell_pythonpath]
 
 
 def inherited_environment() -> dict[str, str]:

@@ -23,7 +23,7 @@ class ServerReports:
     """A pytest plugin that is registered while its server runs."""
 
     def __init__(self, server: S3Server, *, calms: bool = True, notice: str = "") -> None:
-        """With `calms`, each test begins with `server.calm()`.
+        """With `calms`, each test begins with `server.calm()`, which removes injected faults and returns to real time.
 
         `notice` is added to the report of each failure, together with the server's remarks about its setup file.
         """

@@ -271,7 +271,10 @@ class S3Server(Arrangements):
         )
 
     def _launcher_arguments(self) -> list[str]:
-        """Return the arguments of `process/launch.py`: the modes, the scratch directory, and the arguments of `serve`."""
+        """Return the arguments of `process/launch.py`: the modes, the scratch directory, and the arguments of `serve`.
+
+        The modes are switches such as "unsynced" and "lenient", joined by commas.
+        """
         directories = [str(directory) for directory in self.directories]
         address = ["--address", f"127.0.0.1:{self._port}"]
         return [self._modes, str(self._scratch), *directories, *address, *self._options()]

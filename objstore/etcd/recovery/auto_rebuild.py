@@ -103,6 +103,7 @@ class RebuildSetting:
 
     def _derive_from(self, ring: Ring) -> None:
         """Turn the automatic rebuild on if the data in `ring` survives a loss of drives that etcd does not survive."""
+        # One or two nodes run a single etcd member, which is lost with its drive.
         has_single_member = count_nodes(ring.members) < _REDUNDANT_NODES_MIN
         survives_a_drive = len(active_drives(ring.members)) >= REPLICATED_MIN
         self._is_permanent = ring.drive_tolerance > 1
@@ -270,7 +271,10 @@ class AutoRebuild:
                 self._settlement = _Settlement({})
 
     async def _settle_nodes(self, offline: set[str]) -> None:
-        """Wait until the mirror has reached the revision of etcd, and record the `offline` nodes as settled."""
+        """Wait until the mirror has reached the revision of etcd, and record the `offline` nodes as settled.
+
+        *Settled* means that this mirror has every change that they wrote, so a rebuild of etcd need not wait for them.
+        """
         # The heartbeats are counted first, so a node that returns during the wait is not settled.
         heartbeats = {node_id: self._peers.watch.heartbeats[node_id] for node_id in offline}
         start = self._control.position
@@ -362,7 +366,8 @@ class AutoRebuild:
     def _known_voters(self) -> tuple[str, ...]:
         """Return the voters of the etcd in the mirror, according to the last settlement. Empty if there is no valid one.
 
-        A settlement stays valid through the rebuilds in which this process took part, but not through one that it has missed.
+        A settlement is what `_settle_nodes` records when the mirror has caught up with etcd. It stays valid through the rebuilds
+        in which this process took part, but not through one that it has missed.
         """
         settlement = self._settlement
         founders = self._recovery.founders
@@ -371,7 +376,6 @@ class AutoRebuild:
         if mirror_number not in known_numbers or self._control.fence not in known_numbers:
             return ()
         if settlement.voters and settlement.recoveries != mirror_number:
-            return (
-                founders[mirror_number],
-            )  # A rebuilt etcd begins with its founder as the only voter.
+            # A rebuilt etcd begins with its founder, the node that rebuilt it, as the only voter.
+            return (founders[mirror_number],)
         return settlement.voters

@@ -64,6 +64,7 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
     try:
         connection = apsw.Connection(str(path))
         try:
+            # Taking the exclusive lock fails with `BusyError` while a node has the mirror open.
             connection.pragma("locking_mode", "EXCLUSIVE")
             connection.execute("BEGIN IMMEDIATE; ROLLBACK")
         finally:
@@ -90,6 +91,7 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
             f"{path.parent} belongs to cluster {cluster.value.decode()}, but the backup is from cluster {saved.cluster}",
             next_step="pass a data directory of a node of the backup's cluster",
         )
+    # A rebuild of etcd restarts the revisions, so the number of the last rebuild (`position[0]`) is compared first.
     recoveries_count = 0 if recoveries is None else int(recoveries.value)
     if cluster is not None and (recoveries_count, revision) >= saved.position:
         reason = f"revision {revision}; the backup has {saved.revision}"

@@ -304,8 +304,9 @@ class Recovery:
     async def _leave_old_etcd(
         self, number: int, *, is_founder: bool = False, needs_drive: bool = False
     ) -> None:
-        """Raise this node's fence to `number`, and set its member's data aside. The founder also prepares the new etcd.
+        """Raise this node's fence to `number`, so that it never uses an earlier etcd, and set its member's data aside.
 
+        The founder, which is the node that carries out the rebuild, also prepares the new etcd.
         Raises `Unavailable` if writing fails, or if `needs_drive` is set and no drive has stored the fence.
         """
 
@@ -391,7 +392,7 @@ class Recovery:
     async def _carry_out(
         self, plan: _Plan, with_drive: Collection[str], extra_items: Mapping[str, bytes]
     ) -> Recovered:
-        """Run steps 2 to 6 of a rebuild. The caller holds the claim.
+        """Make all nodes leave the old etcd, start and fill a new one, and let them join it. The caller holds the claim.
 
         The nodes in `with_drive` must store their fence on a drive, because the old etcd could serve again otherwise.
         """
@@ -416,7 +417,10 @@ class Recovery:
     async def _fence_all(
         self, peers: Sequence[Peer], number: int, with_drive: Collection[str]
     ) -> None:
-        """Raise the fence of this node and of all `peers` to `number`. If any of them fails, raise after all have finished."""
+        """Raise the fence of this node and of all `peers` to `number`, so that none uses an etcd from before that rebuild.
+
+        The nodes in `with_drive` must store it on a drive. If any node fails, this raises after all have finished.
+        """
 
         def request_for(address: str) -> tuple[str, int, bool]:
             needs_drive = address in with_drive
@@ -469,7 +473,7 @@ class Recovery:
             )
 
         # After an interrupted rebuild, etcd responds without serving the cluster, or no mirror has reached the fence.
-        # The members' data is then of no use.
+        # The members' data is then of no use. `generation[0]` is the number of the rebuild that a mirror has reached.
         if etcd_dump is not None or all(state.generation[0] < fence for state in states):
             states = [msgspec.structs.replace(state, has_etcd=False) for state in states]
         # If no member can serve, the request for their number would time out, and the number does not matter.
@@ -486,7 +490,10 @@ class Recovery:
         return plan
 
     def _gives_up_drives(self, plan: _Plan) -> bool:
-        """Return whether a plan does without the mirror on some node's original drives."""
+        """Return whether a plan does without the mirror on some node's original drives.
+
+        That is so if a node is silent or has a blank mirror, if the source is a restored backup, or if a node has other drives.
+        """
         if plan.result.not_heard or plan.result.backup_at:
             return True
         # A node that runs on other drives has another ID, and its mirror says nothing about the recorded node.
@@ -540,7 +547,8 @@ class Recovery:
         local_state = await self._local_state()
         states = [local_state]
         for peer, state in responses.items():
-            # Older releases report the generation in their heartbeats, and the first release does not report it.
+            # Older releases report the generation as the first two items of the position in their heartbeats.
+            # The first release does not report it.
             generation = state.generation or peer.control_position[:2] or local_state.generation
             states.append(msgspec.structs.replace(state, generation=generation))
         failed = [peer.address for peer in errors]

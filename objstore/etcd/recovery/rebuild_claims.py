@@ -96,6 +96,7 @@ class RebuildClaims:
 
     async def _renew(self, peers: Collection[Peer]) -> None:
         """Renew the claim on this node and on `peers`, until cancelled."""
+        # True claims the node, and False would release it. A renewal is simply a repeated claim.
         request = (self._address, True)
         while True:
             await asyncio.sleep(_RENEW_S)

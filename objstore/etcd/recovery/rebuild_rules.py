@@ -61,7 +61,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     member: MemberReport
     """The state of the node's etcd member. It shows whether the member can still vote, and whether the node can store a fence."""
     position: tuple[int, ...]
-    """The `Position` of the node's mirror, which proves which changes the node has. Revision 0 means that the mirror is blank."""
+    """The `Position` of the node's mirror, which proves which changes the node has. Revision 0 means that the mirror is blank,
+    or was restored from a backup. Neither proves anything."""
     fence: int
     """The number of the newest rebuild that the node knows to have begun. It proves that the node has left every earlier etcd."""
     nodes: tuple[NodeRecord, ...]
@@ -126,6 +127,7 @@ def decide(reports: Mapping[str, Evidence], etcd: EtcdView) -> Decision:
     nodes = _recorded_nodes(reports.values())
     records = {str(node.node_id): node for node in nodes}
 
+    # A node is present if it responds under its recorded ID, and its mirror has a revision of etcd. Otherwise it is absent.
     present: dict[str, Evidence] = {}
     present_data_nodes: dict[str, Evidence] = {}
     for address, report in reports.items():
@@ -194,7 +196,9 @@ def _needed_for_settlement(
 ) -> set[str]:
     """Apply the settlement rule: return the addresses of the absent nodes that may have a change which no present mirror has.
 
-    A node is settled if one of the `informed` nodes, which know of the last rebuild, says so, and no data node contradicts it.
+    An absent node is not needed if it is *settled*: after it last responded, a present node's mirror caught up with etcd, and
+    so has all of its changes. One of the `informed` nodes, which know of the last rebuild, must report that. No present data
+    node may report it as unsettled, which means that it has heard from the node and has not caught up since.
     """
     settled_ids: set[str] = set()
     for report in informed:
@@ -207,7 +211,8 @@ def _needed_for_settlement(
 def _needed_for_fencing(voter_sets: Sequence[set[str]], fenceable: Collection[str]) -> set[str]:
     """Apply the fencing rule: return the addresses of the voters that cannot store a fence, where they could form a quorum.
 
-    Each of the `voter_sets` may be the membership of an old etcd. `fenceable` are the nodes that respond and have a drive.
+    A node that has stored the fence, the number of the new rebuild, never uses an old etcd again. `fenceable` are the nodes that
+    can do so, because they respond and have a drive. Each of the `voter_sets` may be the membership of an old etcd.
     """
     needed: set[str] = set()
     for voters in voter_sets:
@@ -224,7 +229,10 @@ def _possible_voter_sets(
     etcd: EtcdView,
     fence: int,
 ) -> list[set[str]]:
-    """Return every set of addresses that may be the voters of an etcd which could serve again."""
+    """Return every set of addresses that may be the voters of an etcd which could serve again.
+
+    `informed` are the reports of the data nodes that know of the last rebuild, whose number is `fence`.
+    """
     voter_sets = [set(report.voters) for report in informed if report.voters]
     if not voter_sets:
         voter_sets.append(_worst_case_voters(nodes, fenceable, fence))
@@ -241,8 +249,8 @@ def _worst_case_voters(
 ) -> set[str]:
     """Return the addresses to assume as etcd's voters when no node remembers them.
 
-    Every node that cannot store a fence counts, also one that is marked out, because it may even be the only voter. A node
-    that can store one counts only if its member is certainly a voter.
+    `fenceable` are the nodes that can be made to leave the old etcd, because they respond and have a drive. Such a node counts
+    only if its member is certainly a voter. Every other node counts, also one that is marked out: it may be the only voter.
     """
     voters = {node.address for node in nodes if node.address not in fenceable}
     for address, member in fenceable.items():
@@ -261,6 +269,7 @@ def _is_current(generation: int | None, fence: int) -> bool:
 
 def _is_lost(reports: Mapping[str, Evidence], etcd: EtcdView) -> bool:
     """Return whether the members that respond cannot make etcd serve the cluster again."""
+    # The fence is the number of the newest rebuild that has begun. The nodes never use an etcd with a lower number.
     fence = max(report.fence for report in reports.values())
     if etcd.serving is not None and etcd.serving >= fence:
         return False
@@ -337,6 +346,14 @@ def check_operator_rebuild(
 ) -> None:
     """Raise `InvalidArgument` if the rebuild that an operator requests is needless, or risks more than the operator has accepted.
 
+    All of these must hold:
+
+    - The operator has given up exactly the nodes that do not respond.
+    - At most half of the old etcd's members have usable data, so it cannot serve again by itself.
+    - The nodes whose drives have all failed do not outnumber the voters that have their data. Otherwise the old etcd could
+      regain a quorum when those drives return.
+    - Some node has a mirror, and all mirrors belong to the same cluster.
+
     `states` are from the nodes that respond, and `silent` are the addresses of the others. `lost` are the nodes that the operator
     has given up with `--without`. `members_count` is the number of members of the old etcd.
     """
@@ -389,10 +406,10 @@ def _require_no_quorum(states: Sequence[RecoveryState], members_count: int) -> N
 
 
 def _require_fences(states: Sequence[RecoveryState]) -> None:
-    """Apply the fencing rule to the nodes that the operator has not given up.
+    """Raise if the responding nodes whose drives have all failed outnumber the voters that have their data.
 
-    Raise if the nodes whose drives have all failed outnumber the voters that can store a fence. Each of those nodes may be a
-    voter, so the old etcd could have a quorum when their drives return.
+    This is the fencing rule for an operator. A node without a drive cannot store the fence, the record that it has left the old
+    etcd. Each such node may be a voter, so the old etcd could have a quorum when their drives return.
     """
     fence = max(state.fence for state in states)
     fenced_voters = [

@@ -53,7 +53,11 @@ class Merge(NamedTuple):
 
 
 def merge(mirror: ControlDump, etcd: ControlDump, fork: Fork, keep: Side | None = None) -> Merge:
-    """Return the writes that give etcd the changes of the mirror. `keep` decides all conflicts."""
+    """Return the writes that give etcd the changes of the mirror. `keep` decides all conflicts.
+
+    `fork` has the revisions after which the two histories differ. An item that only the mirror has changed since then is written
+    to etcd. One that both have changed is combined by the module's table, or is a conflict.
+    """
     result = Merge({}, [])
     for key in sorted(mirror.items.keys() | etcd.items.keys()):
         in_mirror = _value(mirror, key)

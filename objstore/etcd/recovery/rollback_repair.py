@@ -124,7 +124,7 @@ class ControlRepair:
             raise Unavailable("etcd does not hold the current data of this cluster")
         if contains(etcd, mirror):
             return []
-        fork = find_fork(mirror, etcd)
+        fork = find_fork(mirror, etcd)  # The point up to which both have the same history.
         writes, conflicts = merge(mirror, etcd, fork, keep)
         record, value = repair_item(mirror, fork)
         if self._logged != (record, conflicts):
@@ -138,9 +138,8 @@ class ControlRepair:
             )
         all_writes = dict(writes)
         if not conflicts:
-            all_writes[record] = (
-                value  # The repair record comes last, and marks the repair as complete.
-            )
+            # The repair record comes last, and marks the repair as complete.
+            all_writes[record] = value
         try:
             await self._write(etcd, all_writes, record)
         finally:
@@ -158,7 +157,7 @@ class ControlRepair:
         """
         session = os.urandom(8).hex()
         sessions = dict(etcd.sessions)
-        unfinished = Precondition(record, 0)
+        unfinished = Precondition(record, 0)  # Revision 0 means that the item does not exist.
         for key, value in writes.items():
             item = etcd.items.get(key)
             expected = 0 if item is None else item.revision

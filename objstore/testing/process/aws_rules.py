@@ -174,7 +174,7 @@ class _AwsPipeline(Pipeline):
         for row in exchange.output.rows:
             key = row[0]
             version_id = None
-            if len(row) > _LIST_ROW_COLUMNS:
+            if len(row) > _LIST_ROW_COLUMNS:  # Only a listing of versions has further columns.
                 version_id, _is_latest, is_delete_marker = row[_LIST_ROW_COLUMNS:]
                 if is_delete_marker:
                     continue

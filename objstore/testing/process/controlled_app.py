@@ -108,6 +108,7 @@ class ControlledApp:
             scheme=scope["scheme"],
         )
         headers = dict(raw.headers)
+        # The test kit marks its own requests, to distinguish them from those of the code under test.
         is_from_kit = _OWN_HEADER_BYTES in headers
         if raw.raw_path.startswith(b"/_/"):  # The health, metrics and admin endpoints.
             # Such a request could make a change that the fast rollback cannot undo, or show its bucket snapshots.
@@ -122,6 +123,8 @@ class ControlledApp:
         self._idle.clear()
         if _is_query_api_request(scope):
             self.has_identities = True
+        # A request of the kit runs at the time of its own signature, and leaves the test's clock alone. Any other request
+        # sets that clock to its signature's time, but only if the test has made the clock follow requests.
         signed_at = parse_basic(headers.get(b"x-amz-date", b""))
         self._clock.observe_signature(signed_at, is_request_only=is_from_kit)
         try:
@@ -139,7 +142,10 @@ class ControlledApp:
     async def _track_for_rollback(
         self, node: Node, raw: RawRequest, headers: dict[bytes, bytes]
     ) -> None:
-        """Report an S3 request to the fast rollback before it runs, if it can change something or list bucket snapshots."""
+        """Report an S3 request to the fast rollback before it runs, if it can change something or list bucket snapshots.
+
+        The fast rollback restores a saved state between tests by undoing single writes, so it must know of each one.
+        """
         client_token = headers.get(b"x-amz-client-token")
         if client_token and not _GENERATED_TOKEN.fullmatch(client_token):
             # The fast rollback keeps used tokens, so the next test's rename would count as a retry.

@@ -232,6 +232,7 @@ class ControlledNode:
     async def advance(self, *, total_ms: int) -> None:
         """Advance the clock until it is `total_ms` ahead, and run the lifecycle actions. Raises `ValueError` if one failed."""
         async with self._control_lock:
+            # The fast rollback, which undoes only the writes of requests, cannot undo lifecycle actions.
             node = await self._discard_fast_rollback()
             day_s = self._settings.s3.lifecycle_day_s
             await advance_in_steps(node, self.clock, total_ms, day_s=day_s)

@@ -80,7 +80,8 @@ class ForkServer:
     def _launch(self, owner: socket.socket) -> LaunchRequest | None:
         """Read an owner's launch request, and fork a server for it. Return the request in the fork, and None in the fork server.
 
-        An owner that runs as another user, or sends an incomplete request, is disconnected instead.
+        The owner is the test process that wants the server. One that runs as another user, or sends an incomplete request, is
+        disconnected instead.
         """
         request = _receive_request(owner) if is_same_user(owner) else None
         if request is None:

@@ -1,6 +1,6 @@
-"""The launcher of a test server. Run by its path, as `python -P launch.py SHELL_PATH [MODES SCRATCH DIR...]`.
+"""The launcher of a test server. Run by its path, as `python -P launch.py PYTHONPATH [MODES SCRATCH DIR...]`.
 
-With SHELL_PATH alone, it runs as a fork server (`fork_server`).
+The first argument is the PYTHONPATH of the developer's shell. With that alone, this runs as a fork server (`fork_server`).
 
 Standard input is a channel to the owner process (`owner_link`). It is watched before any slow import, so an
 owner that is killed just after the launch leaves nothing behind.
@@ -23,8 +23,9 @@ __all__ = ["main"]
 
 def main() -> None:
     """Run a test server until a signal stops it or its owner exits. Without server arguments, run the fork server."""
-    _, shell_path, *server_arguments = sys.argv
-    _search_last(shell_path.split(os.pathsep))
+    _, shell_pythonpath, *server_arguments = sys.argv
+    # The directories of the developer's PYTHONPATH go to the end of `sys.path`, so they cannot shadow the server's modules.
+    _search_last(shell_pythonpath.split(os.pathsep))
     _speed_up_imports()
     _import_own_package()
     from objstore.operating_system import machine  # noqa: PLC0415 - needs the package that was just imported

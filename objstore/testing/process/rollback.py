@@ -191,14 +191,14 @@ class FastRollback:
 
         The copy gets the saved modification time, because no newer object exists then and this task's clock is set back.
         """
-        live_bucket = view_of(snapshot_view, 0)
+        live_bucket = view_of(snapshot_view, 0)  # Snapshot ID 0 stands for the current content.
         saved = await parts.catalog.find(snapshot_view, key)
         current = await parts.catalog.find(live_bucket, key, with_data=False)
         destination = _destination(live_bucket, key, current.version, self._clock.now())
         if current.version is not None:
             await parts.writer.delete(destination)
         if saved.version is not None:
-            # The clock adds its advance to this time again.
+            # Set the time of this task alone to the saved modification time. The clock adds its advance to it again.
             written_at = Instant(saved.version.last_modified - self._clock.advanced_ms)
             self._clock.observe_signature(written_at, is_request_only=True)
             await parts.writer.copy(destination._replace(current=None), saved.version)

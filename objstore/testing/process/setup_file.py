@@ -55,7 +55,10 @@ def read_described(path: Path) -> Setup:
 
 
 def for_tests(settings: Settings, setup: Setup) -> tuple[Settings, Setup]:
-    """Return the settings and the setup with which a test server opens its node."""
+    """Return the settings and the setup with which a test server opens its node.
+
+    The settings get the file's master keys. The setup is marked so that a run adapts it to a store that starts empty.
+    """
     return with_master_keys(settings, setup), SetupForTests(setup.file, setup.secrets)
 
 
