@@ -18,7 +18,7 @@ from statistics import median
 import pytest
 
 from objstore.cluster.peers import peer
-from objstore.metadata.nodes import availability, coordination
+from objstore.metadata.cluster_catalog import availability, coordination
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.rpc.frames import Answer, Request, encode_frame
 from tests.kit import simulated_cluster

@@ -9,7 +9,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.drive_management.directories import DataDirectories
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.startup import StartupError
-from objstore.observability.fatal import end_process
+from objstore.observability.fatal_errors import end_process
 from objstore.sqlite.overlay import overlaid
 
 __all__ = ["open_control"]

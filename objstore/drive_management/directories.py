@@ -77,6 +77,7 @@ from objstore.runtime.hooks import unset_hook
 from objstore.runtime.tasks import Changes, shielded
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import Drive, DriveIdentity
+from objstore.storage.filesystem_features import MANDATORY_LOCKS
 from objstore.storage.layout import (
     BOOTSTRAP_NAME,
     format_drive,
@@ -89,7 +90,6 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system_calls import System
-from objstore.storage.volume_probe import MANDATORY_LOCKS
 
 __all__ = ["UNLISTED", "DataDirectories", "DataDirectory"]
 

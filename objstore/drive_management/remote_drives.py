@@ -20,7 +20,7 @@ from objstore.drive_management.drive_list import (
     digest_of,
     published_directories,
 )
-from objstore.drive_management.probes import ECHO
+from objstore.drive_management.speed_probes import ECHO
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId, NodeId
 from objstore.replication.drive_service import DriveService

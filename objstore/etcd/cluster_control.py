@@ -21,19 +21,19 @@ from objstore.cluster.nodes import NODES
 from objstore.cluster.peers.peers import Peers
 from objstore.etcd.client.store import EtcdControlStore
 from objstore.etcd.control_health import ControlHealth
-from objstore.etcd.endpoints import managed_etcd
-from objstore.etcd.member.files import MemberFiles
-from objstore.etcd.mirror.drive_placement import (
+from objstore.etcd.drives.placement import (
     ControlDirectory,
     Member,
     control_task,
     mirror_file,
 )
-from objstore.etcd.mirror.durable_writes import DurableWrites
+from objstore.etcd.drives.startup_location import ControlLocation, locate_control
+from objstore.etcd.endpoints import managed_etcd
+from objstore.etcd.member.files import MemberFiles
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
-from objstore.etcd.mirror.peer_sync import PeerSync
-from objstore.etcd.mirror.startup_location import ControlLocation, locate_control
 from objstore.etcd.node_role import EtcdNode, NodeSetup
+from objstore.etcd.propagation.durable_writes import DurableWrites
+from objstore.etcd.propagation.peer_sync import PeerSync
 from objstore.etcd.recovery.auto_rebuild import AutoRebuild, RebuildSetting
 from objstore.etcd.recovery.rebuild import LocalEtcd, Recovery
 from objstore.etcd.recovery.rollback_repair import ControlRepair
@@ -42,7 +42,7 @@ from objstore.model.errors import OtherCluster
 from objstore.model.instant import Clock
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.hung_directories import attempt
 from objstore.runtime.hooks import unset_hook
 from objstore.runtime.tasks import TaskScope, background, wait_for_event

@@ -25,7 +25,7 @@ from objstore.etcd.mirror.messages import Link
 from objstore.etcd.node_role import EtcdNode
 from objstore.etcd.recovery.rollback_repair import ControlRepair
 from objstore.model.errors import ControlStoreUnfit, StorageFull, Unavailable
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.runtime.tasks import until_tick
 
 __all__ = ["ControlHealth"]

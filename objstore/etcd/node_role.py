@@ -40,6 +40,8 @@ from objstore.etcd.admission import Admission
 from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import member_nodes, remove_abandoned_learners
 from objstore.etcd.client.store import EtcdControlStore
+from objstore.etcd.drives.placement import ControlDirectory, Member, control_task
+from objstore.etcd.drives.startup_location import ControlLocation, has_member, unless_hung
 from objstore.etcd.endpoints import managed_etcd, nodes_of_other_clusters, possible_member_nodes
 from objstore.etcd.initial_members import (
     MemberReport,
@@ -58,9 +60,7 @@ from objstore.etcd.member.ports import MemberPorts
 from objstore.etcd.member.process import MemberCredentials
 from objstore.etcd.member.program import NO_ETCD, EtcdProgram, find_program
 from objstore.etcd.member.version_check import running_versions
-from objstore.etcd.mirror.drive_placement import ControlDirectory, Member, control_task
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
-from objstore.etcd.mirror.startup_location import ControlLocation, has_member, unless_hung
 from objstore.etcd.removal import node_address
 from objstore.health.diagnosis import Problem
 from objstore.model.errors import (

@@ -15,7 +15,7 @@ from objstore.config.setting_table import Kind, Scope, SettingRow
 from objstore.config.settings import Settings, setting_rows, value_of
 from objstore.drive_management.inventory import DriveInventory
 from objstore.model.errors import ObjstoreError
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import is_unknown_method

@@ -24,7 +24,7 @@ from objstore.cluster.tolerance import (
     store_drive_tolerance,
     store_tolerance,
 )
-from objstore.health.drawbacks import last_change_drawbacks
+from objstore.health.layout_change_drawbacks import last_change_drawbacks
 from objstore.health.loss_limits import Block, StoreState, Voters, loss_limits
 from objstore.jobs.healing.rebuild import marked_for_rebuild
 from objstore.model.drive_roles import is_catalog_drive

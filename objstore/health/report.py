@@ -13,7 +13,7 @@ from objstore.cluster.feature_level import LevelStatus
 from objstore.cluster.peers.peer import NodeView
 from objstore.health.backups import BackupStatus
 from objstore.health.diagnosis import LINKS, UNRECOVERABLE, Problem, Severity, attempt
-from objstore.health.redundancy import Redundancy, line_of
+from objstore.health.node_loss_verdict import Redundancy, line_of
 from objstore.jobs.heal_progress import HealingStatus
 from objstore.model.plural import counted
 from objstore.model.reports.fault_tolerance import FaultTolerance

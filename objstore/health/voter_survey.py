@@ -19,13 +19,13 @@ from objstore.consensus.quorum import majority_size
 from objstore.health.fault_tolerance import Survey
 from objstore.health.loss_limits import Voters
 from objstore.metadata.catalog import Catalog
-from objstore.metadata.coordinator.connectivity import Connectivity
-from objstore.metadata.nodes.replication_status import (
+from objstore.metadata.cluster_catalog.replication_status import (
     Holders,
     ReplicationStatus,
     ReplicationStatusBoard,
     led_holders,
 )
+from objstore.metadata.coordinator.connectivity import Connectivity
 from objstore.metadata.replicas.hosting.host import ReplicaHost
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import NodeId, PartitionId

@@ -46,8 +46,8 @@ from objstore.model.sizes import format_size
 from objstore.model.startup import StartupError
 from objstore.model.stored_form import CompressionSetting
 from objstore.model.targets import Target
-from objstore.observability.health import Readiness
 from objstore.observability.logs import configure_logs
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.clock import SystemClock
 from objstore.outbound.s3 import S3Endpoint
 from objstore.runtime.tasks import background, gather

@@ -14,7 +14,7 @@ from objstore.config.addresses import parse_address
 from objstore.config.settings import Settings
 from objstore.minio_takeover.translation import Translation
 from objstore.model.instant import Clock
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.server.banner import endpoint_url
 from objstore.server.environment_targets import register_environment_targets
 from objstore.server.node import Node, open_node

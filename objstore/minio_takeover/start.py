@@ -27,7 +27,7 @@ from objstore.minio_takeover.unfinished_store import finish_discarding
 from objstore.model.errors import ObjstoreError
 from objstore.model.startup import StartupError
 from objstore.model.targets import Target
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.hung_directories import hangs, responding
 from objstore.runtime.tasks import background
 from objstore.server.launch import NodeOpener

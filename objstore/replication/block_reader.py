@@ -28,7 +28,7 @@ from objstore.model.errors import (
 from objstore.model.limits import MIB
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent
-from objstore.replication.coding import in_coding_thread, rebuild, shard_bytes
+from objstore.replication.erasure_coding import in_coding_thread, rebuild, shard_bytes
 from objstore.replication.hedged_read import Sources, hedged_read, read_enough
 from objstore.replication.locations import DamageReport, Drives, ShardLocations, Ways, located
 from objstore.runtime import timeouts

@@ -52,9 +52,9 @@ from objstore.placement import (
     is_own_domain,
     with_weights,
 )
-from objstore.replication.coding import require_code
 from objstore.replication.erasure_code_choice import coded_ring
 from objstore.replication.erasure_code_goals import end_founding, next_layout
+from objstore.replication.erasure_coding import require_code
 from objstore.replication.ring_publishing import NodeChange, publish_safe_changes
 from objstore.replication.scheme import Schemes, scheme_for, scheme_for_nodes, schemes_of
 

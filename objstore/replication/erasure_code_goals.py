@@ -17,8 +17,8 @@ from objstore.cluster.nodes import DRAINED, STORAGE, NodeRecord, list_nodes
 from objstore.model.features import DATA_GOALS
 from objstore.model.objects import Scheme
 from objstore.placement import Member, Ring, count_domains, count_nodes
-from objstore.replication.coding import has_code
 from objstore.replication.erasure_code_choice import NODES_MIN, Layout, choose_layout, keep_layout
+from objstore.replication.erasure_coding import has_code
 from objstore.replication.scheme import schemes_of
 
 __all__ = ["TWO_NODES", "default_goal", "end_founding", "founding_item", "next_layout"]

@@ -24,8 +24,8 @@ from objstore.replication.background import Background
 from objstore.replication.block_reader import CODING_THREAD_BYTES_MIN
 from objstore.replication.block_writer import BlockWriter, WriteTimes
 from objstore.replication.body_reader import BodyReader, PieceReader, Prefetch
-from objstore.replication.coding import encode, in_coding_thread
 from objstore.replication.drive_batches import DriveBatches
+from objstore.replication.erasure_coding import encode, in_coding_thread
 from objstore.replication.failure_domains import is_safe
 from objstore.replication.fallback import Fallbacks
 from objstore.replication.locations import (

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import DataId
 from objstore.model.objects import Scheme
-from objstore.replication.coding import has_code
+from objstore.replication.erasure_coding import has_code
 from objstore.replication.failure_domains import can_write, count_by_node
 from objstore.replication.locations import Drives, ShardLocations
 from objstore.runtime import timeouts

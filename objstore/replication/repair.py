@@ -42,8 +42,8 @@ from objstore.model.errors import (
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
 from objstore.replication.block_reader import absent_shard_error
-from objstore.replication.coding import in_coding_thread, rebuild, shard_bytes
 from objstore.replication.drive_batches import DriveBatches
+from objstore.replication.erasure_coding import in_coding_thread, rebuild, shard_bytes
 from objstore.replication.failure_domains import count_by_node, count_by_zone, is_safe, node_of
 from objstore.replication.hedged_read import Sources, read_enough
 from objstore.replication.locations import (

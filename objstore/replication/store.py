@@ -32,14 +32,14 @@ from objstore.replication.background import Background, Pending
 from objstore.replication.block_reader import BlockReader, LossReport
 from objstore.replication.block_writer import WriteTimes
 from objstore.replication.body_reader import BodyReader, Prefetch, with_head
-from objstore.replication.coding import (
+from objstore.replication.drive_batches import DriveBatches
+from objstore.replication.erasure_coding import (
     block_size_for,
     has_code,
     in_coding_thread,
     require_code,
     shard_bytes,
 )
-from objstore.replication.drive_batches import DriveBatches
 from objstore.replication.extent_writer import ExtentWriter, lives_of, replaced_shards
 from objstore.replication.fallback import Fallbacks, attempt_id
 from objstore.replication.hedged_read import ReadTimes

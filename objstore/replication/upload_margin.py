@@ -21,7 +21,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
-from objstore.replication.coding import shard_bytes
+from objstore.replication.erasure_coding import shard_bytes
 from objstore.replication.failure_domains import count_by_node
 from objstore.replication.locations import block_id, located, shard_ids
 from objstore.replication.parallel import in_parallel

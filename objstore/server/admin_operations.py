@@ -37,7 +37,7 @@ from objstore.server.backends.capacity import capacity_reader
 from objstore.server.backends.interface import Backend
 from objstore.server.background import Background
 from objstore.server.client_load import NodeLoad
-from objstore.server.health import HealthMonitor
+from objstore.server.health_monitor import HealthMonitor
 from objstore.server.jobs import restore_windows
 from objstore.server.request_path import RequestPath
 from objstore.server.setup import setup_runner

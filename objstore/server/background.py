@@ -22,7 +22,7 @@ from objstore.model.instant import Clock, Instant
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
 from objstore.server.free_space_reporting import watch_space
-from objstore.server.health import HealthMonitor, backup_monitor
+from objstore.server.health_monitor import HealthMonitor, backup_monitor
 from objstore.server.initial_buckets import BucketDirectories
 from objstore.server.jobs import node_jobs, open_scrub
 from objstore.server.request_path import Mode, Process, RequestPath

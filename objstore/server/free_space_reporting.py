@@ -9,7 +9,7 @@ from objstore.jobs.monitoring.gauges import DriveGauges
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import DriveId
 from objstore.model.plural import counted
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.replication.data_rings import DataRings
 from objstore.replication.failure_domains import count_by_node
 from objstore.replication.quorums import is_writable

@@ -38,8 +38,8 @@ from objstore.jobs.security.share_counters import ShareCounterJob
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
+from objstore.observability.readiness import Readiness
 from objstore.replication.upload_margin import UploadMargin
 from objstore.server.backends.interface import Backend
 from objstore.server.gateway.build import object_delivery

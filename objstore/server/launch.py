@@ -25,7 +25,7 @@ from objstore.operating_system.clock import SystemClock
 from objstore.operating_system.hung_directories import log_late_directories
 
 if TYPE_CHECKING:
-    from objstore.observability.health import Readiness
+    from objstore.observability.readiness import Readiness
     from objstore.server.node import Node
 
 __all__ = [

@@ -46,9 +46,9 @@ from objstore.model.host_id import HOST_ID_BYTES, new_host_id
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
-from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Metrics
-from objstore.replication.coding import block_bytes_max
+from objstore.observability.readiness import Readiness, health_app
+from objstore.replication.erasure_coding import block_bytes_max
 from objstore.runtime.tasks import background
 from objstore.s3.routing.operations import require_sound_table
 from objstore.server.backends.interface import Backend, in_service

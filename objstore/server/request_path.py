@@ -25,8 +25,8 @@ from objstore.model.features import DATA_GOALS, LINKED_DATA, Feature
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
 from objstore.model.trusted_time import ReadTrustedTime
-from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge, Metrics
+from objstore.observability.readiness import Readiness
 from objstore.replication.block_writer import WriteTimes
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import DamageReport, Drives

@@ -46,8 +46,8 @@ from objstore.config.volumes import volume_of
 from objstore.drive_management.file_limit import fit_connections, raise_file_limit
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
-from objstore.observability.health import NodeState, Readiness, health_app
 from objstore.observability.metrics import Metrics
+from objstore.observability.readiness import NodeState, Readiness, health_app
 from objstore.operating_system import machine
 from objstore.operating_system.child_processes import start_launcher
 from objstore.operating_system.clock import SystemClock

@@ -13,7 +13,7 @@ from objstore.operating_system.hung_directories import responding
 from objstore.replication.protection import Protection
 from objstore.server.backends.interface import Backend
 from objstore.server.initial_buckets import BucketDirectories
-from objstore.storage.volume_probe import volume_notices
+from objstore.storage.filesystem_features import volume_notices
 
 __all__ = ["store_notices"]
 

@@ -42,6 +42,7 @@ from objstore.storage.drive import (
     ShardRequest,
     TrashReport,
 )
+from objstore.storage.filesystem_features import NO_LOCKS, probe_volume
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.heartbeat_file import Heartbeat, clear_heartbeat, is_beating
 from objstore.storage.latency import Flow
@@ -51,7 +52,6 @@ from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.slow_drive_rules import DriveReport
 from objstore.storage.system_calls import SYSTEM, System
 from objstore.storage.trash_lock import lock_for_purge
-from objstore.storage.volume_probe import NO_LOCKS, probe_volume
 
 __all__ = ["DriveSettings", "PosixDrive", "is_served"]
 

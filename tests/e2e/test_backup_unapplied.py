@@ -13,7 +13,7 @@ from objstore.backup.creating.folder import Request
 from objstore.backup.manifest import MANIFEST_NAME
 from objstore.backup.restoring.restore import restore_backup
 from objstore.cli.restore import restore
-from objstore.integrity.copy_check import repair_copy
+from objstore.integrity.live_copy_repair import repair_copy
 from objstore.integrity.store_check import check_store
 from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.catalogues.unapplied_writes import left_unapplied

@@ -13,7 +13,7 @@ from objstore.backup.creating.cluster import create_cluster_backup
 from objstore.backup.creating.folder import Request
 from objstore.backup.restoring.restore import restore_backup
 from objstore.cli.cluster.discovery import find_cluster
-from objstore.metadata.nodes.backup_export import CUT, HOLD
+from objstore.metadata.cluster_catalog.backup_export import CUT, HOLD
 from objstore.model.errors import Unavailable
 from tests.kit.catalogues.tiny_stores import TinyServer
 from tests.kit.machines.layouts import TINY

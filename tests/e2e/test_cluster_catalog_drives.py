@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.etcd.mirror.startup_location import has_member
+from objstore.etcd.drives.startup_location import has_member
 from tests.kit.machines.files import wipe
 from tests.kit.machines.mixed_cluster import CURRENT, extract_release
 from tests.kit.machines.ssd_store import SsdStore

@@ -33,7 +33,7 @@ from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret
-from objstore.metadata.nodes.replication_status import (
+from objstore.metadata.cluster_catalog.replication_status import (
     REPLICATION_STATUS,
     can_spare,
 )

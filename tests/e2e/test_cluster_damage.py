@@ -10,7 +10,7 @@ import apsw
 import pytest
 
 from objstore.backup.creating import remote_cluster
-from objstore.metadata.nodes import discard_check as copy_sources
+from objstore.metadata.cluster_catalog import discard_check as copy_sources
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.hosting.damaged_replicas import ReplicaTrust
 from objstore.metadata.sqlite.file import open_catalog_reader

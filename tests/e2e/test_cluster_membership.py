@@ -10,7 +10,7 @@ from botocore.config import Config
 
 from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.peers import VIEWS
-from objstore.health.redundancy import SAFETY
+from objstore.health.node_loss_verdict import SAFETY
 from objstore.model.startup import StartupError
 from objstore.node_management.changes.requests import CHANGE, ChangeRequest
 from tests.e2e.test_cluster_catalogue import TUNED

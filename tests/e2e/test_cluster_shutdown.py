@@ -13,7 +13,7 @@ from tests.kit.s3_twin.arena import quick_directory
 pytestmark = pytest.mark.system
 
 BUCKET = "reports"
-TUNED = {"objstore.metadata.nodes.transport.HOLD_S": 0.3}
+TUNED = {"objstore.metadata.cluster_catalog.transport.HOLD_S": 0.3}
 """The messages to followers outside the quorum are then usually still held when the signals arrive."""
 
 

@@ -13,7 +13,7 @@ from objstore.api.minio import app
 from objstore.minio_takeover.stand_in import open_translated
 from objstore.minio_takeover.translation import translate
 from objstore.model.errors import QuorumNotReached
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.service.buckets.operations import BucketService
 from objstore.service.buckets.policy import BucketAccessService
 from objstore.testing.raw_client import RawCall, RawClient

@@ -10,12 +10,12 @@ import anyio
 import pytest
 
 from objstore.drive_management.directories import DataDirectory
-from objstore.drive_management.monitoring.monitor import DriveState, check_directory
+from objstore.drive_management.monitoring.failure_monitor import DriveState, check_directory
 from objstore.integrity.store_check import check_store
 from objstore.minio_takeover.stand_in import open_translated
 from objstore.minio_takeover.translation import translate
 from objstore.model.errors import DriveUnavailable
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.storage.layout import IDENTITY_NAME, is_own_name, read_identity
 from tests.http.conftest import Clock, Web
 from tests.kit.waiting import until

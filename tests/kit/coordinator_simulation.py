@@ -32,9 +32,9 @@ from objstore.health.voter_survey import (
     partition_voters,
     voting_group,
 )
+from objstore.metadata.cluster_catalog.availability import FAILOVER_S
+from objstore.metadata.cluster_catalog.replication_status import ReplicationStatus
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
-from objstore.metadata.nodes.availability import FAILOVER_S
-from objstore.metadata.nodes.replication_status import ReplicationStatus
 from objstore.metadata.replicas.leadership.leader_assignments import decode_assignments
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring

@@ -24,12 +24,12 @@ from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.nodes import GATEWAY, NODES, STORAGE, record_node
 from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
 from objstore.consensus import ReplicaId
+from objstore.metadata.cluster_catalog.availability import AvailabilityMonitor
+from objstore.metadata.cluster_catalog.bootstrap import members_of
+from objstore.metadata.cluster_catalog.coordination import Coordination
+from objstore.metadata.cluster_catalog.host import NodeHost
+from objstore.metadata.cluster_catalog.partition_map import PartitionMap
 from objstore.metadata.coordinator import driver
-from objstore.metadata.nodes.availability import AvailabilityMonitor
-from objstore.metadata.nodes.bootstrap import members_of
-from objstore.metadata.nodes.coordination import Coordination
-from objstore.metadata.nodes.host import NodeHost
-from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.replicas.leadership import leader_assignments
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.features import DRIVE_TOLERANCE

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from objstore.consensus import Epoch, Membership, ReplicaId
 from objstore.consensus.membership import NO_MEMBERSHIP
-from objstore.metadata.nodes.replication_status import Holders
+from objstore.metadata.cluster_catalog.replication_status import Holders
 from objstore.metadata.replicas import events
 from objstore.metadata.replicas.leadership.partition_plan import keeps_quorum, next_change
 from objstore.metadata.replicas.log import LogEnd

@@ -26,7 +26,7 @@ from objstore.cluster.tolerance import store_drive_tolerance, store_tolerance
 from objstore.consensus import Membership
 from objstore.health.fault_tolerance import Survey, ToleranceHandler
 from objstore.health.loss_limits import Voters
-from objstore.health.redundancy import RedundancyHandler
+from objstore.health.node_loss_verdict import RedundancyHandler
 from objstore.jobs.healing.rebuild import mark_for_rebuild
 from objstore.metadata.replicas.leadership.partition_plan import to_demote
 from objstore.model.drive_roles import role_of
@@ -41,7 +41,7 @@ from objstore.replication.quorums import Place
 from objstore.replication.scheme import schemes_of
 from objstore.replication.write_quorum import BlockWrite
 from objstore.storage.offline_drive import OfflineDrive
-from tests.unit.health.test_redundancy import Room, no_etcd_missing
+from tests.unit.health.test_node_loss_verdict import Room, no_etcd_missing
 
 FIRST = int(os.environ.get("OBJSTORE_SEED", "0"))
 SEEDS = range(FIRST, FIRST + int(os.environ.get("OBJSTORE_TOPOLOGIES", "50")))

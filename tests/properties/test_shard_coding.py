@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from objstore.model.instant import Instant
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Scheme
-from objstore.replication.coding import encode, rebuild
+from objstore.replication.erasure_coding import encode, rebuild
 from objstore.replication.store import DataStore
 from tests.kit.fakes.memory_drive import MemoryDrive
 from tests.kit.fakes.plain_ring import PlainRing

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 
-from objstore.etcd.mirror.startup_location import has_member
+from objstore.etcd.drives.startup_location import has_member
 from tests.kit.control_simulation import __main__ as simulation
 from tests.kit.control_simulation.scenario import Scenario
 

@@ -10,7 +10,7 @@ import shutil
 import sys
 from itertools import permutations
 
-from objstore.etcd.mirror.startup_location import ETCD_FOLDER
+from objstore.etcd.drives.startup_location import ETCD_FOLDER
 from tests.kit.control_simulation import __main__ as simulation
 from tests.kit.control_simulation.network import ETCD, Route
 from tests.kit.control_simulation.scenario import Scenario

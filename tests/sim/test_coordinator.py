@@ -14,12 +14,12 @@ from collections import Counter
 
 import pytest
 
+from objstore.metadata.cluster_catalog.availability import AvailabilityMonitor
+from objstore.metadata.cluster_catalog.coordination import Coordination
+from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.coordinator.core import Coordinator, _Candidates
 from objstore.metadata.coordinator.driver import CoordinatorDriver
 from objstore.metadata.coordinator.election import TermStore
-from objstore.metadata.nodes.availability import AvailabilityMonitor
-from objstore.metadata.nodes.coordination import Coordination
-from objstore.metadata.nodes.host import NodeHost
 from tests.kit import coordinator_simulation
 from tests.kit.coordinator_simulation import STEPS, Schedule
 from tests.kit.simulated_cluster import prepare

@@ -9,7 +9,7 @@ import os
 
 import pytest
 
-from objstore.metadata.nodes import quorum_read as proof
+from objstore.metadata.cluster_catalog import quorum_read as proof
 from tests.kit.log_simulation.campaign import first_failure, run_schedule
 from tests.kit.log_simulation.proving import PROVING, ProvingReplica
 

@@ -14,9 +14,9 @@ ALLOWED = {
     "one call or request, whose caller receives the error": [
         "admin/api",
         "node_management/recovery/command",
-        "etcd/mirror/durable_writes",
-        "etcd/mirror/serving_leases",
-        "metadata/nodes/catalog",
+        "etcd/propagation/durable_writes",
+        "etcd/propagation/serving_leases",
+        "metadata/cluster_catalog/catalog",
         "outbound/credentials",
         "replication/background",
         "replication/hedged_read",
@@ -24,7 +24,7 @@ ALLOWED = {
         "rpc/tcp",
     ],
     "one step, whose error is logged": [
-        "metadata/nodes/background_calls",
+        "metadata/cluster_catalog/background_calls",
     ],
     "one connection, which closes with it": [
         "cluster/peers/bulk_service",

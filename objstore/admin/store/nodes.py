@@ -9,7 +9,7 @@ import msgspec
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.peers.peer import NodeView
-from objstore.health.redundancy import NextLoss
+from objstore.health.node_loss_verdict import NextLoss
 from objstore.jobs.healing.rebalance_progress import MoveProgress
 from objstore.node_management.changes.requests import (
     ChangeRequest,

@@ -19,7 +19,7 @@ from objstore.drive_management.inventory import DriveInventory, KnownDrive
 from objstore.jobs.healing.rebalance_progress import lack_of_space
 from objstore.model.drive_roles import DATA_ROLE, DriveRole
 from objstore.model.errors import ObjstoreError
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import Drives

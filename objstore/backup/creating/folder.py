@@ -42,9 +42,9 @@ from objstore.model.system_entries import is_system_entry
 from objstore.operating_system import machine
 from objstore.operating_system.clock import SystemClock
 from objstore.storage.atomic_files import sync_directory
+from objstore.storage.filesystem_features import check_locks
 from objstore.storage.layout import is_own_name
 from objstore.storage.trash_lock import lock_folder
-from objstore.storage.volume_probe import check_locks
 
 __all__ = [
     "UNKNOWN_LOSS",

@@ -31,8 +31,8 @@ from objstore.backup.shards.block_layout import BlockRead, OneCopyLayout
 from objstore.backup.shards.blocks import BlockSaver
 from objstore.backup.shards.rotation import next_rotation
 from objstore.backup.shards.unfinished import Series, Unfinished
-from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import check_databases, versions_count
+from objstore.integrity.live_copy_repair import missing_objects
 from objstore.integrity.store_reader import Losses, read_layout
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME

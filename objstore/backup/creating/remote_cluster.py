@@ -28,7 +28,7 @@ from objstore.drive_management.remote_drives import ClusterDrives
 from objstore.etcd.recovery.backup_file import SavedControl, decode_saved
 from objstore.etcd.recovery.rebuild import fetch_saved
 from objstore.health.backups import RECORD_BACKUP, RECORD_RESULT
-from objstore.metadata.nodes.backup_export import (
+from objstore.metadata.cluster_catalog.backup_export import (
     CUT,
     EXPORT_PARTITION,
     HOLD,
@@ -141,7 +141,7 @@ class RemoteCluster:
         return False
 
     async def _read_cut(self, leaders: Sequence[Peer], spool: Spool) -> bool:
-        """Take a cut (`objstore.metadata.nodes.backup_export`), and read all its files at once. Return whether that worked."""
+        """Take a cut of the catalog, and read all its files at once. Return whether that worked."""
         cut = os.urandom(8).hex()
         is_read = False
         spool.discard(*ALL_PARTITIONS)

@@ -40,8 +40,8 @@ from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Extent
 from objstore.operating_system.free_space import UNKNOWN_BYTES, space_of
 from objstore.operating_system.machine.mounts import mount_of, read_mounts
-from objstore.replication.coding import block_size_for
 from objstore.replication.data_rings import DataRings, open_rings
+from objstore.replication.erasure_coding import block_size_for
 from objstore.replication.extent_writer import make_shards
 from objstore.replication.locations import located, shard_ids
 from objstore.storage.format import Buffer

@@ -40,8 +40,8 @@ from objstore.backup.restoring.survival import SpareShards, Survival, catalog_su
 from objstore.backup.selection import Selection
 from objstore.backup.shards.files import ShardFiles
 from objstore.config.text import printable
-from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import DatabaseCheck
+from objstore.integrity.live_copy_repair import missing_objects
 from objstore.integrity.store_reader import StoreLayout
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import BucketId

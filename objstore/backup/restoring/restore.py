@@ -42,12 +42,12 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull
 from objstore.model.startup import StartupError
 from objstore.operating_system import machine
 from objstore.storage.drive import DriveIdentity
+from objstore.storage.filesystem_features import check_locks
 from objstore.storage.layout import (
     read_identity,
     replace_identity,
 )
 from objstore.storage.store_mark import StoreMark, write_mark
-from objstore.storage.volume_probe import check_locks
 
 __all__ = ["restore_backup"]
 

@@ -40,7 +40,7 @@ from objstore.backup.shards.links import (
     saved_path,
     saved_shards,
 )
-from objstore.integrity.copy_check import missing_objects
+from objstore.integrity.live_copy_repair import missing_objects
 from objstore.integrity.store_reader import read_layout
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS

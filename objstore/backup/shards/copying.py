@@ -26,8 +26,8 @@ from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.model.errors import Corrupt, CorruptShard, ShardMissing
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
-from objstore.replication.coding import shard_bytes
 from objstore.replication.data_rings import DataRings
+from objstore.replication.erasure_coding import shard_bytes
 from objstore.sqlite.opening import NO_SPACE
 from objstore.storage.format import PREFIX_BYTES, NewShard, ShardId, encode_prefix
 from objstore.storage.layout import shard_path

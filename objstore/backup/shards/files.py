@@ -17,7 +17,7 @@ from objstore.model.errors import Corrupt, UnreadableData
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.operating_system import machine
-from objstore.replication.coding import rebuild, shard_bytes
+from objstore.replication.erasure_coding import rebuild, shard_bytes
 from objstore.replication.locations import ShardLocations
 from objstore.storage.format import Buffer
 from objstore.storage.layout import shard_path

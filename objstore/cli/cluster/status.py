@@ -25,7 +25,7 @@ from objstore.drive_management.monitoring.space_meter import SPACE, Space
 from objstore.etcd.node_role import ETCD_VERSIONS
 from objstore.health.diagnosis import PROBLEMS, Problem, attempt
 from objstore.health.fault_tolerance import FAULT_TOLERANCE
-from objstore.health.redundancy import SAFETY
+from objstore.health.node_loss_verdict import SAFETY
 from objstore.health.report import HEALTH, HealthChecks, HealthReport
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.model.errors import ObjstoreError

@@ -1,4 +1,4 @@
-"""Health monitor for the directory that holds an unreplicated catalog. `monitor` covers replicated catalogs.
+"""Health monitor for the directory that holds an unreplicated catalog. `failure_monitor` covers replicated catalogs.
 
 Open files keep working after their directory is removed, so the directory has to be polled. A directory that comes back is used
 again. If an fsync fails on the catalog's drive, the process exits, as it does after a failed catalog commit, so that its

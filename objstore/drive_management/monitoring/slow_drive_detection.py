@@ -16,7 +16,7 @@ import structlog
 from msgspec.structs import replace
 
 from objstore.consensus import ReplicaId
-from objstore.drive_management.probes import probe_drive, probe_link, retest_drive
+from objstore.drive_management.speed_probes import probe_drive, probe_link, retest_drive
 from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.model.names import DriveId
 from objstore.replication.background import Background, Pending

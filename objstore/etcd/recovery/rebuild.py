@@ -33,8 +33,8 @@ from objstore.cluster.folder_io import in_folder
 from objstore.cluster.nodes import NODES, decode_node
 from objstore.cluster.peers.peer import Peer
 from objstore.etcd.client.store import EtcdControlStore
+from objstore.etcd.drives.placement import ControlDirectory
 from objstore.etcd.member.files import MemberFiles
-from objstore.etcd.mirror.drive_placement import ControlDirectory
 from objstore.etcd.mirror.messages import Position
 from objstore.etcd.recovery.backup_file import (
     RESTORED_KEY,

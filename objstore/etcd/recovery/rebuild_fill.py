@@ -12,7 +12,7 @@ from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.keys import EXPELLED, PENDING_KEY
 from objstore.cluster.control.store import CLUSTER_KEY, Precondition
 from objstore.etcd.client.store import EtcdControlStore
-from objstore.etcd.mirror.drive_placement import ControlDirectory
+from objstore.etcd.drives.placement import ControlDirectory
 from objstore.model.errors import Unavailable
 from objstore.runtime.tasks import gather
 

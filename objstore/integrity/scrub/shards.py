@@ -34,8 +34,8 @@ from objstore.model.errors import (
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId, DriveId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import Extent
-from objstore.replication.coding import shard_bytes
 from objstore.replication.drive_batches import DriveBatches
+from objstore.replication.erasure_coding import shard_bytes
 from objstore.runtime.tasks import gather
 from objstore.storage import ShardId
 from objstore.storage.drive import ShardRequest

@@ -23,8 +23,8 @@ from objstore.cluster.rings import (
     is_balanced,
     newest_ring,
 )
-from objstore.health.drawbacks import Rings
-from objstore.metadata.nodes.replication_status import Holders
+from objstore.health.layout_change_drawbacks import Rings
+from objstore.metadata.cluster_catalog.replication_status import Holders
 from objstore.metadata.replicas.leadership.partition_plan import VOTERS_MIN
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import NodeId, PartitionId

@@ -29,7 +29,7 @@ from objstore.cluster.rings import (
 from objstore.cluster.tolerance import read_tolerance
 from objstore.drive_management.inventory import KnownDrive
 from objstore.health.diagnosis import Problem
-from objstore.health.drawbacks import Rings, last_change_drawbacks
+from objstore.health.layout_change_drawbacks import Rings, last_change_drawbacks
 from objstore.jobs.healing.rebalance_progress import (
     MoveProgress,
     obstacle,
@@ -37,8 +37,8 @@ from objstore.jobs.healing.rebalance_progress import (
     read_throttle,
     set_throttle,
 )
-from objstore.metadata.nodes.bootstrap import FOUNDED
-from objstore.metadata.nodes.replication_status import Holders
+from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
+from objstore.metadata.cluster_catalog.replication_status import Holders
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Scheme

@@ -10,8 +10,8 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.tolerance import count_data_nodes, domains_needed
 from objstore.drive_management.inventory import KnownDrive
 from objstore.health.diagnosis import Problem
-from objstore.health.drawbacks import Rings, planned_drawbacks
-from objstore.metadata.nodes.replication_status import Holders
+from objstore.health.layout_change_drawbacks import Rings, planned_drawbacks
+from objstore.metadata.cluster_catalog.replication_status import Holders
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.sizes import format_size

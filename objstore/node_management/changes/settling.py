@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from objstore.health.diagnosis import DRIVE_HEALING, UNRECOVERABLE
-from objstore.health.redundancy import Redundancy, line_of
+from objstore.health.node_loss_verdict import Redundancy, line_of
 from objstore.health.report import HealthReport
 from objstore.jobs.healing.rebalance_progress import loss_advice
 from objstore.node_management.changes.requests import CHANGE, ChangeRequest, Outlook

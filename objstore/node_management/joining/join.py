@@ -28,7 +28,7 @@ from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.node_management.joining.peer_address import bind_peer_address
 from objstore.node_management.joining.seeds import Seeds
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.runtime.tasks import Loop
 from objstore.storage import AlignedBuffers
 

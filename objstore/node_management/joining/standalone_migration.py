@@ -35,7 +35,7 @@ from objstore.drive_management.startup.control_mirror import cluster_known_in
 from objstore.drive_management.startup.discovery import discover_directories
 from objstore.drive_management.startup.labels import of_main_store
 from objstore.drive_management.startup.plan import StartupPlan, decide
-from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId

@@ -17,8 +17,8 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.config.nodes import listed_nodes, own_node
 from objstore.config.settings import ClusterSettings
 from objstore.drive_management.startup.control_mirror import FOLDER, cluster_known_in
+from objstore.etcd.drives.startup_location import ControlLocation, unless_hung
 from objstore.etcd.member.files import MemberFiles
-from objstore.etcd.mirror.startup_location import ControlLocation, unless_hung
 from objstore.etcd.removal import node_address
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId

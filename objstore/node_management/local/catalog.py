@@ -17,15 +17,15 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.drive_management.directories import DataDirectories
 from objstore.drive_management.large_pages import permit_large_pages
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
-from objstore.metadata.nodes.bootstrap import FOUNDED, nodes_without_replicas
-from objstore.metadata.nodes.node import CatalogNode
+from objstore.metadata.cluster_catalog.bootstrap import FOUNDED, nodes_without_replicas
+from objstore.metadata.cluster_catalog.node import CatalogNode
 from objstore.node_management.local.drive_rollback import (
     rebuild_if_rolled_back,
     register_acknowledged,
 )
 from objstore.node_management.local.packing_level import grant_on_request, initial_permit
 from objstore.node_management.local.replicas import LocalReplicas
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.placement import Ring
 from objstore.replication.ring_publishing import NodeChange, publish_safe_changes
 from objstore.rpc.client import RemoteNode

@@ -16,7 +16,7 @@ from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.consensus.membership import NO_REPLICA
 from objstore.etcd.recovery.rebuild_rules import is_named
-from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
 from objstore.metadata.replicas.leadership.leader_assignments import decode_assignments
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.errors import InvalidArgument

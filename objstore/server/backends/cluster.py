@@ -48,19 +48,19 @@ from objstore.config.settings import ClusterSettings, Secret, Settings
 from objstore.drive_management.directories import DataDirectories, DataDirectory
 from objstore.drive_management.drive_list import digest_of, published_directories
 from objstore.drive_management.inventory import DriveInventory
-from objstore.drive_management.monitoring.monitor import DriveMonitor
+from objstore.drive_management.monitoring.failure_monitor import DriveMonitor
 from objstore.drive_management.remote_drives import ClusterDrives, register_drives
 from objstore.drive_management.startup.catalog_paths import log_unlisted_catalog_drives
 from objstore.drive_management.startup.control_mirror import FOLDER
 from objstore.etcd.cluster_control import ClusterControl, open_cluster_control
+from objstore.etcd.drives.startup_location import ControlLocation, locate_control
 from objstore.etcd.member_selection import EtcdMembersJob
-from objstore.etcd.mirror.peer_sync import await_current
-from objstore.etcd.mirror.serving_leases import ServingLeases
-from objstore.etcd.mirror.startup_location import ControlLocation, locate_control
 from objstore.etcd.node_role import NodeSetup, needed_program
+from objstore.etcd.propagation.peer_sync import await_current
+from objstore.etcd.propagation.serving_leases import ServingLeases
 from objstore.etcd.recovery.restored_buckets import RestoredBuckets
 from objstore.health.diagnosis import Diagnosis, Problem, shared_settings
-from objstore.metadata.nodes.node import CatalogNode
+from objstore.metadata.cluster_catalog.node import CatalogNode
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError

@@ -18,16 +18,16 @@ from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
 from objstore.drive_management.monitoring.space_meter import PHYSICAL, SPACE, Space
 from objstore.drive_management.remote_drives import ClusterDrives
 from objstore.etcd.cluster_control import ClusterControl
-from objstore.etcd.mirror.drive_placement import MIRROR_COPIES
+from objstore.etcd.drives.placement import MIRROR_COPIES
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
-from objstore.etcd.mirror.serving_leases import ServingLeases
+from objstore.etcd.propagation.serving_leases import ServingLeases
 from objstore.health.diagnosis import Diagnosis, drive_problems
 from objstore.health.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
-from objstore.health.redundancy import RedundancyHandler
+from objstore.health.node_loss_verdict import RedundancyHandler
 from objstore.health.report import HealthChecks
 from objstore.health.voter_survey import ClusterSurvey
 from objstore.integrity.cluster_check import ClusterCheck
-from objstore.metadata.nodes.node import CatalogNode
+from objstore.metadata.cluster_catalog.node import CatalogNode
 from objstore.metadata.replicas.hosting.host import ReplicaHost
 from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics
 from objstore.model.instant import Clock
@@ -35,7 +35,7 @@ from objstore.model.names import BucketId
 from objstore.node_management.changes.requests import RingChanges
 from objstore.node_management.recovery.command import emptied_partitions
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.backends.interface import (

@@ -21,7 +21,7 @@ from objstore.jobs.healing.rebalance_progress import lack_of_space
 from objstore.jobs.job import Job
 from objstore.metadata.replicas.hosting.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.hung_directories import responding
 from objstore.replication.protection import Protection, protection_of
 from objstore.replication.scheme import describe_ring
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from objstore.cluster.peers.peers import Peers
     from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
     from objstore.drive_management.remote_drives import ClusterDrives
-    from objstore.etcd.mirror.serving_leases import ServingLeases
+    from objstore.etcd.propagation.serving_leases import ServingLeases
     from objstore.health.fault_tolerance import ToleranceHandler
     from objstore.health.report import HealthChecks
     from objstore.metadata.replicas.hosting.host import ReplicaHost

@@ -19,8 +19,8 @@ from objstore.drive_management.control_store import open_control
 from objstore.drive_management.directories import DataDirectories, DataDirectory
 from objstore.drive_management.inventory import DriveInventory
 from objstore.drive_management.local_catalog import NodeReplicas
+from objstore.drive_management.monitoring.failure_monitor import DriveMonitor
 from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
-from objstore.drive_management.monitoring.monitor import DriveMonitor
 from objstore.drive_management.monitoring.readiness_messages import Availability
 from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator

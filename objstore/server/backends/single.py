@@ -25,7 +25,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.limits import INLINE_BYTES_ALONE
 from objstore.model.startup import StartupError
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.observability.fatal import end_process
+from objstore.observability.fatal_errors import end_process
 from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.server.backends.interface import Backend, with_inline_limit

@@ -45,7 +45,7 @@ from objstore.iam.state.root_rotation import read_rotation
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.hung_directories import responding
 from objstore.replication.data_rings import DataRings
 from objstore.replication.scheme import describe
@@ -252,7 +252,7 @@ async def startup_notices(
 
 async def _repair_live_copy(directories: DataDirectories) -> str:
     """This must run before any job empties the trash, which can hold shards that the copied catalog needs."""
-    from objstore.integrity.copy_check import repair_copy  # noqa: PLC0415 - rarely needed
+    from objstore.integrity.live_copy_repair import repair_copy  # noqa: PLC0415 - rarely needed
 
     lost = await asyncio.to_thread(repair_copy, in_service(directories))
     copy = "COPY          copied from a running server"

@@ -13,7 +13,7 @@ from objstore.cluster.control.lease import LEASE_WORD, Lease
 from objstore.cluster.control.proxy_store import ControlStoreProxy
 from objstore.cluster.peers.secret import read_secrets
 from objstore.drive_management.remote_drives import ClusterDrives
-from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
+from objstore.metadata.cluster_catalog.worker_catalog import MainProcessNode, WorkerCatalog
 from objstore.metadata.workers.replicated_catalog import WorkerReplicas
 from objstore.model.instant import MS_PER_SECOND
 from objstore.node_management.changes.member_watch import MemberWatch

@@ -26,9 +26,9 @@ from objstore.jobs.security.share_counters import ShareCounterJob
 from objstore.model.checksums.crcs import load_crc_library
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
-from objstore.observability.health import Readiness
 from objstore.observability.logs import configure_logs
 from objstore.observability.metrics import Metrics, ProcessCounts
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.clock import SystemClock
 from objstore.rpc.framed_transport import FramedConnection, connect
 from objstore.rpc.router import Router

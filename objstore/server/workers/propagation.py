@@ -21,14 +21,14 @@ from objstore.cluster.control.view import Write
 from objstore.iam.state.directory import Directory
 from objstore.model.errors import Unavailable, check
 from objstore.model.instant import MS_PER_SECOND
-from objstore.observability.health import NodeState, Readiness
+from objstore.observability.readiness import NodeState, Readiness
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from objstore.server.request_path import Process, RequestPath
 
 if TYPE_CHECKING:
-    from objstore.etcd.mirror.serving_leases import ServingLeases
+    from objstore.etcd.propagation.serving_leases import ServingLeases
     from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["propagate_from_main", "propagate_through_main", "register_iam_wait", "skip_at_startup"]

@@ -17,7 +17,7 @@ from objstore.cli.serve import read_settings, serve_command
 from objstore.config.platforms import fit_platform
 from objstore.config.settings import Settings
 from objstore.drive_management.file_limit import connections_that_fit
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.observability.versions import versions
 from objstore.operating_system.clock import SystemClock
 from objstore.replication import isal

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
-from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
+from objstore.observability.readiness import Readiness
 from objstore.operating_system import machine
 from objstore.runtime.tasks import background
 from objstore.server.node import Node, open_node

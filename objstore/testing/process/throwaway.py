@@ -21,7 +21,7 @@ from objstore.testing.process.localstack import READY_LINE, LocalStackApp, with_
 from objstore.testing.process.unsynced import stop_syncing
 
 if TYPE_CHECKING:
-    from objstore.observability.health import Readiness
+    from objstore.observability.readiness import Readiness
     from objstore.server.launch import NodeOpener
     from objstore.server.node import Node
 

@@ -15,11 +15,11 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.metadata import partitioning
+from objstore.metadata.cluster_catalog import coordination
+from objstore.metadata.cluster_catalog.catalog import ClusterCatalog
+from objstore.metadata.cluster_catalog.host import NodeHost
+from objstore.metadata.cluster_catalog.node import CatalogNode
 from objstore.metadata.coordinator import driver
-from objstore.metadata.nodes import coordination
-from objstore.metadata.nodes.catalog import ClusterCatalog
-from objstore.metadata.nodes.host import NodeHost
-from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.leadership import leader_assignments as leader_names
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import Unavailable

@@ -22,7 +22,7 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.config.control_address import KEY_PREFIX
 from objstore.config.settings import build_settings
 from objstore.drive_management.startup.control_mirror import mirror_in
-from objstore.etcd.mirror.drive_placement import mirror_file
+from objstore.etcd.drives.placement import mirror_file
 from objstore.model.errors import ObjstoreError
 from objstore.model.startup import StartupError
 from objstore.replication.erasure_code_goals import TWO_NODES

@@ -27,12 +27,12 @@ from objstore.config.settings import Settings
 from objstore.drive_management.directories import DataDirectories
 from objstore.etcd.cluster_control import ClusterControl
 from objstore.etcd.member_selection import EtcdMembersJob
-from objstore.etcd.mirror.serving_leases import ServingLeases
+from objstore.etcd.propagation.serving_leases import ServingLeases
 from objstore.health.diagnosis import Diagnosis
 from objstore.model.errors import ObjstoreError
 from objstore.node_management.changes.mark_out import MarkOutJob
-from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.clock import SystemClock
 from objstore.replication.data_rings import open_rings
 from objstore.runtime.tasks import SUPERVISOR

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 __all__ = ["MUTANTS", "mutate"]
 
 _ETCD: Final = "objstore.etcd."
-_MIRROR: Final = _ETCD + "mirror."
+_PROPAGATION: Final = _ETCD + "propagation."
 _RECOVERY: Final = _ETCD + "recovery."
 _PROGRESS: Final = "objstore.node_management.changes.progress.ChangeProgress."
 _REQUIRE_SAFE: Final = "objstore.replication.ring_publishing.require_safe"
@@ -69,19 +69,19 @@ MUTANTS: Final = {
         seed=46,
     ),
     "change-needs-no-confirmation": Mutant(
-        _MIRROR + "serving_leases.ServingLeases.propagate",
+        _PROPAGATION + "serving_leases.ServingLeases.propagate",
         "raise public_error(UNCONFIRMED)",
         "pass",
         seed=89,
     ),
     "change-does-not-wait-for-leases": Mutant(
-        _MIRROR + "serving_leases.ServingLeases.propagate",
+        _PROPAGATION + "serving_leases.ServingLeases.propagate",
         "max(ends_s, default=0) - self._now_s()",
         "0",
         seed=3,
     ),
     "fence-is-forgotten-at-a-restart": Mutant(
-        _MIRROR + "startup_location.ControlLocation.fence",
+        _ETCD + "drives.startup_location.ControlLocation.fence",
         "return max",
         "return 0 * max",
         seed=47,
@@ -112,7 +112,7 @@ MUTANTS: Final = {
         module="tests.sim.given_up_volumes",
     ),
     "temporary-mirror-is-durable": Mutant(
-        _MIRROR + "durable_writes.DurableWrites.confirm",
+        _PROPAGATION + "durable_writes.DurableWrites.confirm",
         "self._home.is_mirror_on_drive",
         "True",
         seed=1,

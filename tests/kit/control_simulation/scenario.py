@@ -15,8 +15,8 @@ from typing import Any, Final
 import apsw
 
 from objstore.drive_management.startup.control_mirror import mirror_in
+from objstore.etcd.drives.startup_location import ETCD_FOLDER, has_member
 from objstore.etcd.member.files import read_fence
-from objstore.etcd.mirror.startup_location import ETCD_FOLDER, has_member
 from objstore.model.errors import ObjstoreError
 from objstore.node_management.recovery.command import RECOVER_CLUSTER, RecoverCommand
 from tests.kit.control_simulation.cluster import OUT_AFTER_S, Cluster, Violation

@@ -28,8 +28,8 @@ from objstore.drive_management.remote_drives import DIRECTORIES
 from objstore.etcd.recovery.backup_file import encode_saved
 from objstore.etcd.recovery.rebuild import EXPORT, Piece
 from objstore.integrity.store_reader import read_layout
-from objstore.metadata.nodes.backup_export import EXPORT_PARTITION, PartitionExport
-from objstore.metadata.nodes.write_hold import WriteHold
+from objstore.metadata.cluster_catalog.backup_export import EXPORT_PARTITION, PartitionExport
+from objstore.metadata.cluster_catalog.write_hold import WriteHold
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.model.errors import NotLeader
 from objstore.model.instant import Instant

@@ -16,14 +16,14 @@ from objstore.cluster.nodes import STORAGE, NodeRecord
 from objstore.cluster.peers.peer import BEAT, Beat
 from objstore.etcd.control_health import ControlHealth
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
-from objstore.etcd.mirror.peer_sync import PeerSync
-from objstore.etcd.mirror.serving_leases import ServingLeases
+from objstore.etcd.propagation.peer_sync import PeerSync
+from objstore.etcd.propagation.serving_leases import ServingLeases
 from objstore.etcd.recovery.rollback_repair import ControlRepair
 from objstore.model.errors import Unavailable
 from objstore.model.features import SUPPORTED_LEVEL
 from objstore.model.instant import Instant
 from objstore.model.names import NodeId
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.rpc.client import Buffer
 from objstore.rpc.router import Router
 from objstore.runtime.tasks import Changes, background, gather

@@ -1,4 +1,4 @@
-"""Simulation of quorum read checks by leaders on several nodes (`objstore.metadata.nodes.quorum_read`).
+"""Simulation of quorum read checks by leaders on several nodes (`objstore.metadata.cluster_catalog.quorum_read`).
 
 Clients send requests to any replica that believes it is the leader, so deposed leaders receive requests too.
 """
@@ -11,8 +11,8 @@ import msgspec
 
 from objstore.consensus import Epoch, Message, Ready, ReplicaId
 from objstore.consensus.ready import LEADER
-from objstore.metadata.nodes import quorum_read as proof
-from objstore.metadata.nodes.quorum_read import Claim
+from objstore.metadata.cluster_catalog import quorum_read as proof
+from objstore.metadata.cluster_catalog.quorum_read import Claim
 from objstore.model.names import PartitionId
 from tests.kit.log_simulation.clients import Attempt, Client
 from tests.kit.log_simulation.cluster import Parts

@@ -15,7 +15,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
-from objstore.observability.fatal import EXIT_CATALOG_FAILED
+from objstore.observability.fatal_errors import EXIT_CATALOG_FAILED
 from tests.kit.machines.layouts import FEW_FOLDERS, few_partitions
 from tests.kit.machines.ledger import Ledger, Request
 from tests.kit.machines.loop_drives import LoopDrives

@@ -28,7 +28,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from objstore.etcd.initial_members import MEMBER_OFFSET
-from objstore.health.redundancy import SAFETY
+from objstore.health.node_loss_verdict import SAFETY
 from objstore.node_management.changes.requests import CHANGE, ChangeRequest
 from tests.kit.clients.steady_client import SteadyClient
 from tests.kit.machines.etcd_cluster import EtcdCluster, Members

@@ -31,7 +31,7 @@ from objstore.placement import ONE_ZONE
 from objstore.replication.data_rings import open_rings, read_rings
 from objstore.replication.erasure_code_goals import founding_item
 from objstore.replication.protection import protection_of
-from tests.unit.health.test_redundancy import Room
+from tests.unit.health.test_node_loss_verdict import Room
 
 EXTENDED = [pytest.mark.system, pytest.mark.extended]
 

@@ -14,9 +14,9 @@ from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import new_secret
 from objstore.etcd.client.server_pool import ServerPool
+from objstore.etcd.drives.startup_location import ControlLocation
 from objstore.etcd.initial_members import MemberReport, MemberState
 from objstore.etcd.mirror.messages import Position
-from objstore.etcd.mirror.startup_location import ControlLocation
 from objstore.etcd.node_role import EtcdNode, NodeSetup
 from objstore.etcd.removal import node_address
 from objstore.model.errors import Unavailable

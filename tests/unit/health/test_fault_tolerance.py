@@ -11,14 +11,14 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.rings import BALANCED_RING
 from objstore.cluster.tolerance import read_tolerance, require_enough, store_tolerance
 from objstore.health.fault_tolerance import Survey, ToleranceHandler
-from objstore.health.redundancy import Redundancy
+from objstore.health.node_loss_verdict import Redundancy
 from objstore.jobs.healing.rebuild import mark_for_rebuild
 from objstore.model.errors import InvalidArgument, UpgradeIncomplete
 from objstore.model.reports.fault_tolerance import LossLimit
 from objstore.model.startup import StartupError
 from objstore.node_management.changes.requests import ChangeRequest
 from objstore.replication.data_rings import read_rings, update_ring
-from tests.unit.health.test_redundancy import Room
+from tests.unit.health.test_node_loss_verdict import Room
 from tests.unit.node_management.changes.test_changes import changes
 from tests.unit.node_management.conftest import add_node, address_of
 

@@ -10,7 +10,7 @@ import pytest
 
 from objstore.cluster.peers.peer import NodeView
 from objstore.health.diagnosis import LINKS, Problem, no_response
-from objstore.health.redundancy import Redundancy
+from objstore.health.node_loss_verdict import Redundancy
 from objstore.health.report import HealthChecks, HealthReport, conclude
 from objstore.jobs.heal_progress import HealingStatus, HealProgress
 from objstore.model.errors import Unavailable

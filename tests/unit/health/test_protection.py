@@ -26,8 +26,8 @@ from objstore.cluster.rings import (
 )
 from objstore.cluster.tolerance import store_drive_tolerance, store_tolerance
 from objstore.config.settings import ClusterSettings
-from objstore.metadata.nodes.bootstrap import FOUNDED
-from objstore.metadata.nodes.replication_status import Holders
+from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
+from objstore.metadata.cluster_catalog.replication_status import Holders
 from objstore.model.errors import InvalidArgument
 from objstore.model.objects import Scheme
 from objstore.node_management.changes.requests import ChangeRequest

@@ -12,7 +12,7 @@ from objstore.cluster.nodes import REMOVED, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.health.voter_survey import ClusterSurvey
-from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
+from objstore.metadata.cluster_catalog.replication_status import Holders, ReplicationStatus
 from objstore.model.errors import StorageFull, Unavailable
 from objstore.placement import METADATA_PARTITIONS
 from objstore.replication.ring_publishing import publish_ring

@@ -9,7 +9,7 @@ import pytest
 
 from objstore.model.errors import InvariantError
 from objstore.model.objects import Scheme
-from objstore.replication.coding import encode
+from objstore.replication.erasure_coding import encode
 from tests.kit.galois import decode_slowly, encode_slowly, generator_row
 
 

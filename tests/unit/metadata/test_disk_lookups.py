@@ -11,9 +11,9 @@ from threading import get_native_id
 import pytest
 
 from objstore.metadata.catalog_files import CatalogStore
+from objstore.metadata.cluster_catalog.local_reads import UNREAD, LocalReads
+from objstore.metadata.cluster_catalog.remote_reads import READING
 from objstore.metadata.disk_lookups import LANE_THREADS, DiskLookups
-from objstore.metadata.nodes.local_reads import UNREAD, LocalReads
-from objstore.metadata.nodes.remote_reads import READING
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.single_catalog import SingleCatalog
 from objstore.metadata.sqlite.shared_reader import DISK_SLICE_ROWS, LookupKind

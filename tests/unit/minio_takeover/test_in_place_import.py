@@ -21,7 +21,7 @@ from objstore.minio_takeover.start import open_with_takeover
 from objstore.minio_takeover.translation import translate
 from objstore.minio_takeover.unfinished_store import finish_discarding
 from objstore.model.startup import StartupError
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
 from tests.kit.minio_files import ConstructedSet

@@ -10,7 +10,7 @@ import pytest
 from objstore.model.errors import DriveUnavailable, UnreadableData
 from objstore.model.limits import KIB, MIB
 from objstore.model.objects import Scheme
-from objstore.replication.coding import block_size_for
+from objstore.replication.erasure_coding import block_size_for
 from objstore.replication.upload import CopySource
 from tests.kit.fakes.memory_drive import MemoryDrive
 

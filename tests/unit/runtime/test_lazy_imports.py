@@ -40,7 +40,7 @@ DURING_THE_START = (
     "objstore.node_management.local.drives",
     "objstore.server.node",
     "objstore.testing.process.throwaway",
-    "objstore.integrity.copy_check",
+    "objstore.integrity.live_copy_repair",
     "objstore.node_management.joining.auto_encryption",
     "objstore.metadata.workers.",
     "objstore.observability.audit_writer",

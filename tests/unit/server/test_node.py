@@ -18,7 +18,7 @@ from objstore.config.settings import (
 )
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
-from objstore.observability.health import NodeState
+from objstore.observability.readiness import NodeState
 from objstore.server.node import open_node
 from tests.kit.waiting import until
 

@@ -1,6 +1,6 @@
 """The interface for receiving a partition's image, and its in-process implementation.
 
-The implementation for a receiver on another node is in `metadata.nodes.image_transfers`.
+The implementation for a receiver on another node is in `metadata.cluster_catalog.image_transfers`.
 """
 
 from __future__ import annotations

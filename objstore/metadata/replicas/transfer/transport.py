@@ -1,4 +1,4 @@
-"""In-process message transport between replica stores. `metadata.nodes` adds transport between nodes.
+"""In-process message transport between replica stores. `metadata.cluster_catalog` adds transport between nodes.
 
 Messages are immutable, so they are passed between queues without encoding. A message to a missing store or a full queue is
 dropped, which is safe because the consensus protocol tolerates lost messages.

@@ -1,7 +1,7 @@
 """Tracking of the *settled* replicas of one catalog file: the voters whose whole log is known to be committed.
 
-Reads that bypass the leader rely on this (`metadata.nodes.local_reads`). `PartitionLog.is_settled` has the exact conditions.
-A standalone store needs only to know what each replica has applied (`metadata.replicas.reads.follower_board`).
+Reads that bypass the leader rely on this (`metadata.cluster_catalog.local_reads`). `PartitionLog.is_settled` has the exact
+conditions. A standalone store needs only to know what each replica has applied (`metadata.replicas.reads.follower_board`).
 """
 
 from __future__ import annotations

@@ -22,14 +22,18 @@ from objstore.cluster.ring_builder import local_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import Membership, ReplicaId
 from objstore.drive_management.directories import DataDirectories, DataDirectory
-from objstore.metadata.coordinator.driver import CoordinatorJob
-from objstore.metadata.nodes.bootstrap import bootstrap_replicas, complete_bootstrap, members_of
-from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.replication_status import (
+from objstore.metadata.cluster_catalog.bootstrap import (
+    bootstrap_replicas,
+    complete_bootstrap,
+    members_of,
+)
+from objstore.metadata.cluster_catalog.partition_map import PartitionMap
+from objstore.metadata.cluster_catalog.replication_status import (
     Holders,
     ReplicationStatus,
     ReplicationStatusBoard,
 )
+from objstore.metadata.coordinator.driver import CoordinatorJob
 from objstore.metadata.replicas.leadership.partition_plan import (
     keeps_quorum,
     matches_target,

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from objstore.drive_management.directories import DataDirectory
-from objstore.drive_management.monitoring.monitor import DriveMonitor
+from objstore.drive_management.monitoring.failure_monitor import DriveMonitor
 from tests.kit.control_simulation.life import catalog
 from tests.kit.control_simulation.life.contents import MACHINE
 from tests.kit.machines.tuning import tune

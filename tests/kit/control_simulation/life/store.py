@@ -14,7 +14,7 @@ from objstore.cluster.nodes import NODES, NodeRecord, decode_node
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
 from objstore.config.control_address import KEY_PREFIX
 from objstore.config.settings import Settings, build_settings
-from objstore.metadata.nodes.bootstrap import members_of
+from objstore.metadata.cluster_catalog.bootstrap import members_of
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.replication.scheme import schemes_of

@@ -27,8 +27,8 @@ from objstore.cli.cluster.discovery import find_cluster
 from objstore.cli.restore import restore
 from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout
-from objstore.metadata.nodes import backup_export as export
-from objstore.metadata.nodes import write_hold
+from objstore.metadata.cluster_catalog import backup_export as export
+from objstore.metadata.cluster_catalog import write_hold
 from objstore.metadata.partitioning import partitions_of
 from objstore.model.errors import NotLeader
 from objstore.model.startup import StartupError

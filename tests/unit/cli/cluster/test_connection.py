@@ -15,14 +15,14 @@ from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.peers.secret import new_secret
 from objstore.health.diagnosis import PROBLEMS, Diagnosis
 from objstore.health.fault_tolerance import FAULT_TOLERANCE
-from objstore.health.redundancy import SAFETY, Redundancy
+from objstore.health.node_loss_verdict import SAFETY, Redundancy
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.jobs.healing.rebalance_progress import MoveProgress
 from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.reports.fault_tolerance import FaultTolerance, LossLimit, LossLimits
 from objstore.node_management.changes.requests import CHANGE, Outlook
 from objstore.node_management.recovery.command import RECOVER_CLUSTER, RecoveryReport
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.clock import SystemClock
 from objstore.rpc.router import Router
 from tests.kit.fakes.peer_nodes import listening, node

@@ -16,9 +16,9 @@ from objstore.cluster.peers.peers import DISCOVER
 from objstore.cluster.peers.secret import new_secret
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.config.settings import ClusterSettings
+from objstore.etcd.drives.startup_location import ControlLocation
 from objstore.etcd.initial_members import NodeAddress, initial_cluster_option
 from objstore.etcd.member.files import MemberFiles
-from objstore.etcd.mirror.startup_location import ControlLocation
 from objstore.model.errors import Unavailable
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
@@ -31,7 +31,7 @@ from objstore.node_management.joining.join import (
     nodes_notice,
 )
 from objstore.node_management.joining.stored_roster import stored_roster
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.clock import SystemClock
 from objstore.rpc.method import BulkMethod
 from objstore.runtime.tasks import background

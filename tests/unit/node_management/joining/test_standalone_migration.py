@@ -17,7 +17,7 @@ from objstore.config.settings import Settings, StorageSettings
 from objstore.drive_management.startup.control_mirror import FOLDER
 from objstore.drive_management.startup.discovery import discover_directories
 from objstore.drive_management.startup.plan import decide
-from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
 from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError
 from objstore.node_management.joining.bootstrap import Bootstrapper, bootstrap_cluster

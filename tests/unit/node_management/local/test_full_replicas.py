@@ -8,7 +8,7 @@ import pytest
 
 from objstore.health import voter_survey
 from objstore.health.fault_tolerance import ToleranceHandler
-from tests.unit.health.test_redundancy import Room
+from tests.unit.health.test_node_loss_verdict import Room
 
 
 async def no_progress(*_arguments):

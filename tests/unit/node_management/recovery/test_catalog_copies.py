@@ -12,7 +12,7 @@ from objstore.node_management.recovery import catalog_copies
 from objstore.node_management.recovery.catalog_copies import count_loss
 from objstore.node_management.recovery.report import ShardLoss
 from tests.kit.catalogues.tiny_stores import PARTITIONS
-from tests.unit.drive_management.monitoring.test_monitor import BUCKET, open_node
+from tests.unit.drive_management.monitoring.test_failure_monitor import BUCKET, open_node
 
 pytestmark = pytest.mark.usefixtures("tiny_layout")
 

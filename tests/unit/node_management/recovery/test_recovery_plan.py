@@ -12,7 +12,7 @@ from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs
 from objstore.cluster.nodes import DRAINED, GATEWAY, REMOVED, STORAGE, NodeRecord, record_node
 from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, METADATA_RINGS, ring_key
 from objstore.consensus import Membership
-from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.errors import InvalidArgument
 from objstore.node_management.recovery.catalog_plan import EPOCH_STEP, Restart, plan_catalog

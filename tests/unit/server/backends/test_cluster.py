@@ -11,7 +11,7 @@ from objstore.config.settings import ClusterSettings, Settings, StorageSettings
 from objstore.drive_management.startup.discovery import discover_directories
 from objstore.drive_management.startup.plan import decide
 from objstore.model.startup import StartupError
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
 from tests.kit.machines.old_stores import unpack_store

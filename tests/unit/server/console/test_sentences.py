@@ -11,7 +11,7 @@ from pathlib import Path
 import objstore
 from objstore.cluster.peers import handshake as greeting
 from objstore.cluster.peers import peer
-from objstore.drive_management.monitoring import monitor as drive_watch
+from objstore.drive_management.monitoring import failure_monitor as drive_watch
 from objstore.drive_management.monitoring.readiness_messages import (
     Availability,
     degraded_state,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from objstore.model.errors import Unavailable
-from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Metrics
+from objstore.observability.readiness import Readiness, health_app
 from objstore.operating_system.clock import SystemClock
 from objstore.server.workers.endpoints import NodeEndpoints, register_endpoints
 from tests.kit.fakes.router_client import RouterClient, router_with

@@ -10,7 +10,7 @@ import pytest
 from objstore.config.settings import build_settings
 from objstore.model.instant import MS_PER_DAY
 from objstore.model.startup import StartupError
-from objstore.observability.health import Readiness
+from objstore.observability.readiness import Readiness
 from objstore.operating_system.clock import SystemClock
 from objstore.testing.process import signature_time
 from objstore.testing.process.control import ControlHandler
