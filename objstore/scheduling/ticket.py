@@ -152,7 +152,7 @@ class Ticket(Request):
     def would_wait_behind_others(self, cost_s: float) -> bool:
         """Return whether a large step of this cost would queue behind another kind of work of the same tenant.
 
-        The cost stands for the kind: the result is True if the first step that waits in the large lane has a different cost.
+        The cost stands for the kind: the result is True if the first step in the large lane's ordinary queue has another cost.
         """
         queue = self.lane.tenant.large.queue
         if not queue:

@@ -194,7 +194,8 @@ class BucketChecks:
     async def bind_policy(self, bucket: BucketRecord, *, is_changed: bool) -> _PolicyIds:
         """Return the ARN and the ID of each principal in the policy of a planned bucket record.
 
-        Raises `Conflict` if a principal does not exist. A changed policy is also checked, as PutBucketPolicy would do.
+        Raises `Conflict` if a principal does not exist, except on a test server, whose plan only gets a note.
+        A changed policy is also checked, as PutBucketPolicy would do.
         """
         if not bucket.policy:
             return ()

@@ -63,7 +63,10 @@ class RestorationPlanner:
         return restored
 
     def _records_declared_again(self, before: IamRecords) -> dict[RecordKey, Any]:
-        """Return the copies of the removed records that the file declares again, and that are still missing from the store."""
+        """Return the copies of the removed records that the file declares again, and that are still missing from the store.
+
+        A declaration whose secrets are all new describes a different holder of the same name. It does not get the old copy.
+        """
         records = {}
         for kind in SECTIONS:
             declarations = declarations_of(self._file, kind)

@@ -336,8 +336,9 @@ class S3Server(Arrangements):
         return response["result"]
 
     def stop(self) -> int:
-        """Stop the server gracefully (SIGTERM, then SIGKILL after a timeout), and return its exit code.
+        """Stop the server with SIGTERM, and return its exit code.
 
+        If it does not stop in time, it is killed, and `ServerFailed` is raised.
         Does nothing and returns 0 if the server is already stopped or belongs to another process.
         """
         process = self._process

@@ -103,7 +103,10 @@ class ControlledNode:
         return ControlledConsole(self._discard_fast_rollback)
 
     async def _discard_fast_rollback(self) -> Node:
-        """Wait until the node is open, delete the bucket snapshots of the fast rollback, and return the node."""
+        """Wait until the node is open, turn the fast rollback off, and return the node.
+
+        The fast rollback undoes a test's writes from bucket snapshots. Without it, the next restore replaces the directories.
+        """
         node = await self.opened()
         await self._rollback.discard(node)
         return node

@@ -87,7 +87,7 @@ class FaultRules:
         return bool(self._rules)
 
     def add(self, rule: FaultRule) -> None:
-        """Activate a rule, unless its `times` is 0. Raises `ValueError` if it is invalid or could never take effect."""
+        """Activate a rule, unless its `times` is 0. Raises `ValueError` if it is invalid or conflicts with an active rule."""
         _check_values(rule)
         if rule.operation != ANY_OPERATION:
             rule.operation = _checked_operation(rule)
