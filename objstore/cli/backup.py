@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import click
 import msgspec
 
-from objstore.backup.creating.follow_up import (
+from objstore.backup.creating.verify_and_record import (
     after_command,
     after_trial,
     cause_of,

@@ -4,7 +4,7 @@ Each directory that holds the catalog has a copy of the file, with mode 0600. It
 first startup stays valid until an operator rotates it. Keys in the settings take precedence over the file.
 
 After a rotation, the control store determines the pair (`objstore.iam.state.root_rotation`), and the files only tell it to the
-operator and to admin commands. `objstore.server.root_keys` keeps them current.
+operator and to admin commands. `objstore.server.root_key_manager` keeps them current.
 """
 
 from __future__ import annotations

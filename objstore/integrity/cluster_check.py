@@ -21,7 +21,7 @@ from objstore.drive_management.remote_drives import ClusterDrives
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.integrity.remedies import version_name
 from objstore.integrity.scrub.findings import SUPERSEDED, Finding, Findings, history_of
-from objstore.metadata.cluster_catalog.node import CatalogNode
+from objstore.metadata.cluster_catalog.assembly import CatalogNode
 from objstore.metadata.cluster_catalog.read_encoding import position_bytes, position_of
 from objstore.metadata.replicas.inspection.comparison import (
     ReplicaReading,

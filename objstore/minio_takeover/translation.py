@@ -203,7 +203,7 @@ def _locate_node(
     If the URLs name only this node, it is a standalone server, and there are no cluster settings.
     """
     from objstore.config.minio.cluster import find_local_node  # noqa: PLC0415 - for clusters only
-    from objstore.node_management.local.drives import secret_file  # noqa: PLC0415
+    from objstore.node_management.local.drive_registration import secret_file  # noqa: PLC0415
 
     def report_wait(hosts: Sequence[str]) -> None:
         sys.stderr.write(f"Waiting for DNS to find this node among {', '.join(hosts)}\n")

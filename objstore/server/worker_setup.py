@@ -13,10 +13,10 @@ from objstore.server.workers.denials import gather_from_workers
 from objstore.server.workers.full_drives import DRIVE_FULL, on_drive_full
 from objstore.server.workers.group import WorkerGroup
 from objstore.server.workers.issuer_keys import serve_issuer_keys
+from objstore.server.workers.live_trace_polls import trace_workers
 from objstore.server.workers.messages import Assignment
 from objstore.server.workers.quota_announcements import register_announcements
 from objstore.server.workers.supervisor import WorkerSetup
-from objstore.server.workers.trace_polls import trace_workers
 
 __all__ = ["make_workers"]
 

@@ -169,7 +169,7 @@ from objstore.s3.signature import (
 from objstore.s3.signature.timestamps import format_basic, parse_basic
 from objstore.s3.signature.timestamps import parse_http_date as parse_signing_date
 from objstore.s3.syntax import dates, tokens, xml
-from objstore.server.gateway.trace_entries import redacted_query
+from objstore.server.gateway.live_trace_entries import redacted_query
 from objstore.server.http.proxies import TrustedProxies
 from objstore.service.events.change_feed import decode_token
 from objstore.setup.bucket_settings import SETTINGS, show_settings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 
-from objstore.server import root_keys
+from objstore.server import root_key_manager as root_keys
 from tests.http.test_setup_file import api
 
 

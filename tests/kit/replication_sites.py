@@ -56,7 +56,7 @@ from objstore.s3.errors import error_code
 from objstore.s3.objects.merge import provenance_of
 from objstore.s3.objects.merge_batch import EntryKind, MergeEntry
 from objstore.service.object_data.reading import ObjectReader
-from objstore.service.writes.objects import Merge
+from objstore.service.writes.new_objects import Merge
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.fakes.memory_state import MemoryState
 

@@ -27,8 +27,8 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.cluster_catalog.availability import AvailabilityMonitor
 from objstore.metadata.cluster_catalog.bootstrap import members_of
 from objstore.metadata.cluster_catalog.coordination import Coordination
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.partition_map import PartitionMap
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.coordinator import driver
 from objstore.metadata.replicas.leadership import leader_assignments
 from objstore.model.errors import ObjstoreError, Unavailable

@@ -16,7 +16,7 @@ import pytest
 
 from objstore.metadata.cluster_catalog.availability import AvailabilityMonitor
 from objstore.metadata.cluster_catalog.coordination import Coordination
-from objstore.metadata.cluster_catalog.host import NodeHost
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.coordinator.core import Coordinator, _Candidates
 from objstore.metadata.coordinator.driver import CoordinatorDriver
 from objstore.metadata.coordinator.election import TermStore

@@ -16,7 +16,7 @@ from objstore.cluster.control.keys import DRIVE_MARKS
 from objstore.cluster.drive_marks import CATALOG
 from objstore.health.loss_limits import serving_limit
 from objstore.health.voter_survey import partition_voters
-from objstore.metadata.cluster_catalog import host
+from objstore.metadata.cluster_catalog import replica_host as host
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.replication.quorums import Place
 from tests.kit.simulated_cluster import Cluster, finish, prepare

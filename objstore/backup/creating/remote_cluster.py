@@ -40,7 +40,7 @@ from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.model.reports.backup_result import BackupResult
 from objstore.model.startup import StartupError
-from objstore.node_management.joining.root_keys import unseal_root_keys
+from objstore.node_management.joining.shared_root_keys import unseal_root_keys
 from objstore.operating_system.clock import SystemClock
 from objstore.rpc.router import is_unknown_method
 from objstore.runtime.tasks import background, gather

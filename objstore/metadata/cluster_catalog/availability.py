@@ -19,8 +19,8 @@ from typing import Final
 
 import msgspec
 
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.partition_map import PartitionMap
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method

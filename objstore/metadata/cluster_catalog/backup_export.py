@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 import apsw
 import msgspec
 
-from objstore.metadata.cluster_catalog.host import NodeHost
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.cluster_catalog.write_hold import HOLD_S, WriteHold
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.store import ReplicaStore

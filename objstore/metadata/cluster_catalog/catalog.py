@@ -17,7 +17,6 @@ from msgspec.msgpack import encode
 
 from objstore.consensus import ReplicaId
 from objstore.metadata.cluster_catalog.bucket_read import BucketRead
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.leaderless_reads import LeaderlessReads
 from objstore.metadata.cluster_catalog.local_partitions import (
     GATHER,
@@ -40,6 +39,7 @@ from objstore.metadata.cluster_catalog.read_encoding import (
     result_decoder,
 )
 from objstore.metadata.cluster_catalog.remote_reads import RemoteReads
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.lookups import submit_to_each
 from objstore.metadata.page_merge import PageKind, PageRequest, merged_page
 from objstore.metadata.partitioning import partition_of

@@ -15,8 +15,8 @@ from typing import Final
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.cluster_catalog.bootstrap import complete_bootstrap
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.partition_map import PartitionMap
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.coordinator.connectivity import is_quorum
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.coordinator.driver import CoordinatorDriver, CoordinatorJob

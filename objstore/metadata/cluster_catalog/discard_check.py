@@ -13,7 +13,7 @@ from time import monotonic
 from typing import Final
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.cluster_catalog.host import NodeHost
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import read_slices, verify
 from objstore.metadata.sqlite.read_ahead import ReadAhead

@@ -19,11 +19,11 @@ import msgspec
 from objstore.consensus import ReplicaId
 from objstore.consensus.log_positions import LogPosition, current_replicas
 from objstore.metadata.catalog_files import Store
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.local_reads import UNREAD
 from objstore.metadata.cluster_catalog.partition_map import PartitionMap
 from objstore.metadata.cluster_catalog.read_encoding import arguments_decoder, result_decoder
 from objstore.metadata.cluster_catalog.remote_reads import READ_S_MAX, RemoteReads
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.replicas.reads.read_thread import FileFault, ReadThread, ReplicaFiles
 from objstore.metadata.replicas.store import ReplicaStore

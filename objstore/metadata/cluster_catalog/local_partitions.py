@@ -13,7 +13,6 @@ from typing import Any, Final
 import msgspec
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.quorum_read import Claim, confirms
 from objstore.metadata.cluster_catalog.read_encoding import (
     Walk,
@@ -22,6 +21,7 @@ from objstore.metadata.cluster_catalog.read_encoding import (
     position_of,
 )
 from objstore.metadata.cluster_catalog.remote_reads import READ_S_MAX, READING
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.cluster_catalog.write_hold import WriteHold
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.sqlite.reference_scan_by_page import ScanRequest, ScanStep

@@ -16,8 +16,8 @@ import msgspec
 from objstore.consensus import ReplicaId
 from objstore.consensus.quorum import has_majority
 from objstore.metadata.cluster_catalog.discard_check import CopySources
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.partition_map import PartitionMap
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.replicas.hosting.discard_check import (
     SAMPLE_GAP_S,
     ReplicaProgress,

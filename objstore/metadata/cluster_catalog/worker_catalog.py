@@ -15,10 +15,10 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.live_sequence import LiveSequence
 from objstore.metadata.catalog_files import Store
 from objstore.metadata.cluster_catalog.catalog import ClusterCatalog
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.local_partitions import LocalPartitions
 from objstore.metadata.cluster_catalog.local_reads import LocalReads
 from objstore.metadata.cluster_catalog.partition_map import PartitionMap
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.cluster_catalog.settled_board import FILES_WORD
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.reads.read_thread import ReadThread

@@ -37,9 +37,9 @@ from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.model.errors import Unavailable
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
-from objstore.node_management.joining.root_keys import seal_keys_of
+from objstore.node_management.joining.shared_root_keys import seal_keys_of
 from objstore.node_management.joining.standalone_migration import StandaloneStore
-from objstore.node_management.local.drives import name_without_disks
+from objstore.node_management.local.drive_registration import name_without_disks
 from objstore.replication.erasure_code_goals import founding_item
 from objstore.rpc.method import TEXT, Method
 from objstore.runtime.tasks import wait_for_event

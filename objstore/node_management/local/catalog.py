@@ -17,8 +17,8 @@ from objstore.cluster.rings import METADATA_RINGS
 from objstore.drive_management.directories import DataDirectories
 from objstore.drive_management.large_pages import permit_large_pages
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
+from objstore.metadata.cluster_catalog.assembly import CatalogNode
 from objstore.metadata.cluster_catalog.bootstrap import FOUNDED, nodes_without_replicas
-from objstore.metadata.cluster_catalog.node import CatalogNode
 from objstore.node_management.local.drive_rollback import (
     rebuild_if_rolled_back,
     register_acknowledged,

@@ -16,7 +16,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.consensus import Epoch, ReplicaId
 from objstore.drive_management.directories import DataDirectories
 from objstore.drive_management.replica_stores import ReplicaStores
-from objstore.metadata.cluster_catalog.node import CatalogNode
+from objstore.metadata.cluster_catalog.assembly import CatalogNode
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.packed_records import PackingPermit

@@ -60,7 +60,7 @@ from objstore.etcd.propagation.peer_sync import await_current
 from objstore.etcd.propagation.serving_leases import ServingLeases
 from objstore.etcd.recovery.restored_buckets import RestoredBuckets
 from objstore.health.diagnosis import Diagnosis, Problem, shared_settings
-from objstore.metadata.cluster_catalog.node import CatalogNode
+from objstore.metadata.cluster_catalog.assembly import CatalogNode
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
@@ -76,7 +76,7 @@ from objstore.node_management.joining.bootstrap import (
     require_no_other,
 )
 from objstore.node_management.joining.join import find_cluster, listening, nodes_notice, report_wait
-from objstore.node_management.joining.root_keys import (
+from objstore.node_management.joining.shared_root_keys import (
     record_root_key,
     replace_shared_pair,
     shared_root_keys,
@@ -88,8 +88,7 @@ from objstore.node_management.joining.standalone_migration import (
 )
 from objstore.node_management.joining.stored_roster import stored_roster
 from objstore.node_management.local.catalog import open_catalog
-from objstore.node_management.local.drive_rollback import RollbackCheck
-from objstore.node_management.local.drives import (
+from objstore.node_management.local.drive_registration import (
     DriveOwner,
     had_catalog_replica,
     name_without_disks,
@@ -99,6 +98,7 @@ from objstore.node_management.local.drives import (
     require_readable,
     stop_for_late_drives,
 )
+from objstore.node_management.local.drive_rollback import RollbackCheck
 from objstore.node_management.recovery.command import ClusterRecovery, ThisNode
 from objstore.node_management.recovery.expulsion import Expulsion, enforce_expulsion
 from objstore.operating_system.machine import boot_time_s
@@ -113,7 +113,7 @@ from objstore.server.backends.interface import (
 from objstore.server.process.memory_plan import PEERS_SHARE
 from objstore.server.process.resource_limits import memory_limit
 from objstore.server.request_path import Mode, Process
-from objstore.server.root_keys import RootKeyManager
+from objstore.server.root_key_manager import RootKeyManager
 from objstore.server.workers.messages import NodePlace
 from objstore.service.quotas.cluster_writes import cluster_writes
 from objstore.storage.timed_system import TimedSystem

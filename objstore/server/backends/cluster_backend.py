@@ -27,7 +27,7 @@ from objstore.health.node_loss_verdict import RedundancyHandler
 from objstore.health.report import HealthChecks
 from objstore.health.voter_survey import ClusterSurvey
 from objstore.integrity.cluster_check import ClusterCheck
-from objstore.metadata.cluster_catalog.node import CatalogNode
+from objstore.metadata.cluster_catalog.assembly import CatalogNode
 from objstore.metadata.replicas.hosting.host import ReplicaHost
 from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics
 from objstore.model.instant import Clock
@@ -44,8 +44,8 @@ from objstore.server.backends.interface import (
 from objstore.server.request_path import RequestPath
 from objstore.server.workers.denials import gather_from_nodes
 from objstore.server.workers.drive_updates import register_drive_failures
+from objstore.server.workers.live_trace_polls import trace_nodes
 from objstore.server.workers.peer_health import register_peer_health
-from objstore.server.workers.trace_polls import trace_nodes
 from objstore.service.buckets.policy_warnings import register_policy_warnings
 
 if TYPE_CHECKING:

@@ -27,7 +27,7 @@ from objstore.replication.protection import Protection, protection_of
 from objstore.replication.scheme import describe_ring
 from objstore.rpc.router import Router
 from objstore.server.request_path import Mode, RequestPath, Stores
-from objstore.server.root_keys import KeyDirectories, RootKeyManager
+from objstore.server.root_key_manager import KeyDirectories, RootKeyManager
 from objstore.service.quotas.writes_in_flight import WritesInFlight
 from objstore.service.writes.gated_catalog import GatedCatalog
 

@@ -51,7 +51,7 @@ from objstore.replication.data_rings import DataRings
 from objstore.replication.scheme import describe
 from objstore.server.backends.interface import Backend, in_service, key_directories
 from objstore.server.request_path import Mode, Process
-from objstore.server.root_keys import RootKeyManager
+from objstore.server.root_key_manager import RootKeyManager
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.layout import SHARDS_NAME
 from objstore.storage.timed_system import TimedSystem

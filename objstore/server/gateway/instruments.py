@@ -28,7 +28,7 @@ from objstore.observability.live_trace import LiveTrace
 from objstore.observability.metrics import Metrics
 from objstore.runtime import tracing
 from objstore.server.gateway.audit_log import AuditFormat, AuditLog
-from objstore.server.gateway.trace_entries import TraceEntries
+from objstore.server.gateway.live_trace_entries import TraceEntries
 
 if TYPE_CHECKING:
     from objstore.observability.otel import OtelTracer

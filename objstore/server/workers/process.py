@@ -51,10 +51,10 @@ from objstore.server.workers.denials import gather_from_main
 from objstore.server.workers.drive_updates import GET_DIRECTORIES, SET_DIRECTORIES
 from objstore.server.workers.endpoints import NodeEndpoints
 from objstore.server.workers.issuer_keys import get_issuer_keys_from_main
+from objstore.server.workers.live_trace_polls import trace_through_main
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.propagation import propagate_through_main, register_iam_wait
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
-from objstore.server.workers.trace_polls import trace_through_main
 
 __all__ = ["run"]
 

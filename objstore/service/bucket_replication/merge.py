@@ -50,7 +50,7 @@ from objstore.service.objects.copying import StoredSource
 from objstore.service.ports import BodyDigests, BodySource, Call, Handler, Ids
 from objstore.service.quotas.bucket_quota import judge_room
 from objstore.service.versions import shown_id
-from objstore.service.writes.objects import Merge, ObjectWriter, Replica
+from objstore.service.writes.new_objects import Merge, ObjectWriter, Replica
 from objstore.service.writes.path import WritePath
 
 __all__ = ["MergeService"]

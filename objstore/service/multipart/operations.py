@@ -56,7 +56,7 @@ from objstore.service.ports import BodySource, Call, Ids
 from objstore.service.quotas.bucket_quota import judge_room_for_part
 from objstore.service.versions import written_id
 from objstore.service.writes.attributes import resolve_attributes
-from objstore.service.writes.objects import judge_early
+from objstore.service.writes.new_objects import judge_early
 from objstore.service.writes.path import WritePath
 
 __all__ = ["MultipartService"]

@@ -38,7 +38,7 @@ from objstore.service.ports import BodyDigests, Buffer, Call, Ids
 from objstore.service.quotas.bucket_quota import judge_room
 from objstore.service.registry import BucketRegistry
 from objstore.service.versions import dated, key_text
-from objstore.service.writes.objects import ObjectWriter, judge_early
+from objstore.service.writes.new_objects import ObjectWriter, judge_early
 from objstore.service.writes.path import WritePath
 
 __all__ = ["CopyService", "CopySources", "StoredSource", "check_source_size"]

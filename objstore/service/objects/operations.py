@@ -74,7 +74,7 @@ from objstore.service.objects.object_lock import with_readable_lock
 from objstore.service.ports import Buffer, Call, Ids
 from objstore.service.quotas.bucket_quota import judge_room
 from objstore.service.versions import shown_id, visible, written_id
-from objstore.service.writes.objects import ObjectWriter, judge_early
+from objstore.service.writes.new_objects import ObjectWriter, judge_early
 from objstore.service.writes.path import WritePath
 
 __all__ = ["ObjectService", "ObjectStream"]

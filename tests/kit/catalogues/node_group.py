@@ -16,9 +16,9 @@ from objstore.consensus import ReplicaId
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.metadata import partitioning
 from objstore.metadata.cluster_catalog import coordination
+from objstore.metadata.cluster_catalog.assembly import CatalogNode
 from objstore.metadata.cluster_catalog.catalog import ClusterCatalog
-from objstore.metadata.cluster_catalog.host import NodeHost
-from objstore.metadata.cluster_catalog.node import CatalogNode
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.coordinator import driver
 from objstore.metadata.replicas.leadership import leader_assignments as leader_names
 from objstore.metadata.replicas.store import ReplicaStore

@@ -141,7 +141,7 @@ MUTANTS: Final = {
         module=_LIFE,
         also=(
             Edit(
-                "objstore.node_management.local.drives.record_address",
+                "objstore.node_management.local.drive_registration.record_address",
                 "await holds_data(control, node)",
                 "False",
             ),

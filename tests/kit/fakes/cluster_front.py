@@ -33,7 +33,7 @@ from objstore.metadata.cluster_catalog.write_hold import WriteHold
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.model.errors import NotLeader
 from objstore.model.instant import Instant
-from objstore.node_management.joining.root_keys import seal_keys_of
+from objstore.node_management.joining.shared_root_keys import seal_keys_of
 from objstore.operating_system.clock import SystemClock
 from objstore.replication.drive_service import DriveService
 from objstore.storage.layout import read_identity

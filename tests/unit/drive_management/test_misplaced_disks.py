@@ -15,7 +15,7 @@ from objstore.config.validation import check
 from objstore.drive_management.monitoring import failure_monitor as monitor
 from objstore.integrity.store_reader import read_layout
 from objstore.model.startup import StartupError
-from objstore.server.root_keys import RootKeyManager
+from objstore.server.root_key_manager import RootKeyManager
 from tests.kit.machines.files import fingerprint, swap
 from tests.kit.waiting import until
 from tests.unit.drive_management.monitoring.test_failure_monitor import open_node

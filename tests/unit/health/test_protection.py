@@ -32,7 +32,7 @@ from objstore.model.errors import InvalidArgument
 from objstore.model.objects import Scheme
 from objstore.node_management.changes.requests import ChangeRequest
 from objstore.node_management.local.catalog import publisher
-from objstore.node_management.local.drives import record_address
+from objstore.node_management.local.drive_registration import record_address
 from objstore.placement import assign
 from objstore.replication.data_rings import open_rings, read_rings, update_ring
 from objstore.replication.ring_publishing import publish_ring, publish_safe_changes

@@ -18,7 +18,7 @@ from tests.kit.waiting import wait_until
 
 ROOT = Path(objstore.__file__).parent
 NOT_IN_A_SERVER = (
-    "backup/creating/follow_up.py",
+    "backup/creating/verify_and_record.py",
     "backup/creating/stores.py",
     "cli/",
     "importer/",
@@ -37,7 +37,7 @@ DURING_THE_START = (
     "objstore.importer.minio",
     "objstore.importer.run",
     "objstore.minio_takeover",
-    "objstore.node_management.local.drives",
+    "objstore.node_management.local.drive_registration",
     "objstore.server.node",
     "objstore.testing.process.throwaway",
     "objstore.integrity.live_copy_repair",

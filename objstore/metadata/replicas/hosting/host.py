@@ -1,7 +1,7 @@
 """`ReplicaHost`: tracks which replica store (catalog file) of a node serves each partition, and which are suspect.
 
 Leaders are assigned elsewhere: by the `local_coordinator` on a standalone node, or by the cluster coordinator (see
-`metadata.cluster_catalog.host`).
+`metadata.cluster_catalog.replica_host`).
 
 A store becomes suspect after an error, when its drive is full, or when its I/O makes no progress for 1 second (longer on a
 busy machine: see `scheduling_lag`). Suspicion only decides which replica may try to lead. A wrong suspicion is therefore safe:

@@ -23,7 +23,7 @@ from objstore.node_management.joining.bootstrap import (
     require_first,
     require_no_other,
 )
-from objstore.node_management.local.drives import name_without_disks
+from objstore.node_management.local.drive_registration import name_without_disks
 from objstore.rpc.router import Router
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.memory_etcd import MemoryEtcd

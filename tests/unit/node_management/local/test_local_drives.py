@@ -21,7 +21,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.node_management.changes.gateways import deregister_gateway, keep_gateway_registered
-from objstore.node_management.local.drives import (
+from objstore.node_management.local.drive_registration import (
     DriveOwner,
     had_catalog_replica,
     name_without_disks,
@@ -178,7 +178,7 @@ def test_a_replacement_is_formatted_unless_a_mount_is_missing(
         slots, name, _ = await start.run()
         await record_node(start.control, name, lambda record: replace(record, out=out))
         roots = {directory.stat().st_ino for directory in settings.storage.dirs if was_mount}
-        monkeypatch.setattr("objstore.node_management.local.drives._ROOT_INODES", roots)
+        monkeypatch.setattr("objstore.node_management.local.drive_registration._ROOT_INODES", roots)
         for directory in settings.storage.dirs:
             directory.rename(directory.with_suffix(".old"))
         start.new_name = "second"

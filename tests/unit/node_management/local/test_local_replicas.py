@@ -6,7 +6,7 @@ import asyncio
 from types import SimpleNamespace
 
 from objstore.drive_management.directories import DataDirectory
-from objstore.metadata.cluster_catalog.node import CatalogNode
+from objstore.metadata.cluster_catalog.assembly import CatalogNode
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.node_management.local.replicas import STORES, LocalReplicas

@@ -12,11 +12,11 @@ from objstore.metadata.cluster_catalog.backup_export import PartitionExport
 from objstore.metadata.cluster_catalog.bootstrap import bootstrap_replicas
 from objstore.metadata.cluster_catalog.catalog import ClusterCatalog
 from objstore.metadata.cluster_catalog.coordination import Coordination
-from objstore.metadata.cluster_catalog.host import NodeHost
 from objstore.metadata.cluster_catalog.image_transfers import CopyService
 from objstore.metadata.cluster_catalog.local_partitions import LocalPartitions
 from objstore.metadata.cluster_catalog.local_reads import LocalReads
 from objstore.metadata.cluster_catalog.partition_map import PartitionMap
+from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.cluster_catalog.replication_status import ReplicationStatusBoard
 from objstore.metadata.cluster_catalog.transport import NodeTransport
 from objstore.metadata.coordinator.driver import CoordinatorJob

@@ -13,7 +13,7 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import STORE_KEY_FILE, key_file_text
 from objstore.drive_management.store_key import RESET_FILE
 from objstore.model.startup import StartupError
-from objstore.node_management.joining.root_keys import shared_root_keys
+from objstore.node_management.joining.shared_root_keys import shared_root_keys
 from tests.kit.fakes.sealed_users import add_user, secret_of
 
 OLD, NEW = new_secret(bytes(32)), new_secret(bytes(range(32)))
