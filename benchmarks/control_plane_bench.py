@@ -42,7 +42,7 @@ NODES, FOURTH = (0, 1, 2), 3
 START_S = 20
 LEADERS = "objstore_metadata_replicas_leader "
 LOAD_BUCKETS = 12
-TUNED = {"objstore.metadata.replicas.leadership.leader_balance.STEADY_S_MAX": 5.0}
+TUNED = {"objstore.metadata.replicas.leaders_and_voters.leader_balance.STEADY_S_MAX": 5.0}
 """A node that has failed several times gets leaders back as soon as a new one does, which shortens the run."""
 SIZES = (1000, 1000, 1000, 200_000)
 

@@ -66,7 +66,7 @@ _OPTION_COLUMNS_MAX: Final = 22
 
 def _serve(dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
     """Run `objstore-node serve` with its parsed command line, and return the exit code."""
-    from objstore.minio_takeover.opener import with_takeover  # noqa: PLC0415 - see the module docstring
+    from objstore.minio_takeover.detection import with_takeover  # noqa: PLC0415 - see the module docstring
     from objstore.server import launch  # noqa: PLC0415
 
     settings = read_settings(dirs, config, options)

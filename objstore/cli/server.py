@@ -81,7 +81,7 @@ class _MinioCommand(click.Command):
 @click.option("--strip-leading-slashes", is_flag=True, help="Read the key /a as a, as MinIO does.")
 def server(volumes: tuple[str, ...], **options: Any) -> int:
     # The imports are deferred, so that `--help` is fast and a mistake in the settings is reported at once.
-    from objstore.minio_takeover.opener import with_takeover  # noqa: PLC0415
+    from objstore.minio_takeover.detection import with_takeover  # noqa: PLC0415
     from objstore.minio_takeover.translation import translate  # noqa: PLC0415
     from objstore.server import launch  # noqa: PLC0415
 

@@ -35,8 +35,8 @@ from objstore.cluster.nodes import (
     zones_of,
 )
 from objstore.cluster.ring_stripes import assign_striped
-from objstore.cluster.rings import METADATA_RINGS, PlacementError, is_balanced, require_valid
 from objstore.cluster.small_catalog import is_small, small_catalog_drives
+from objstore.cluster.stored_rings import METADATA_RINGS, PlacementError, is_balanced, require_valid
 from objstore.cluster.tolerance import domains_needed, drive_tolerance_for, read_tolerance
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.errors import ObjstoreError

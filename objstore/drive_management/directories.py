@@ -8,7 +8,7 @@ directory is wiped and reformatted or is replaced, so a new drive incarnation is
 recorded in the control store. Every server start has a higher *run number* than the last. The server writes it to each online
 drive, so that an outdated copy of a drive can be detected.
 
-After a filesystem error, a directory is unused until it is remounted or a delay has passed (`failed_mount`). Its databases are
+After a filesystem error, a directory is unused until it is remounted or a delay has passed (`remount_retries`). Its databases are
 then re-read from the drive, as after a crash, because the page cache may hold data that never reached it. The drive may still
 lack the last synced writes: ext4 on Linux can report success for a sync that the failure drops (measured in 1 of 15 failures). So
 the drive stays *suspect*, even across restarts, until it is reinitialized. A reinitialized drive keeps its shards, but gets a new
@@ -51,7 +51,7 @@ from objstore.cluster.feature_level import (
 )
 from objstore.cluster.nodes import GATEWAY, STORAGE, NodeRecord, record_node
 from objstore.drive_management.capacity import record_capacities
-from objstore.drive_management.failed_mount import FailedMount
+from objstore.drive_management.remount_retries import FailedMount
 from objstore.drive_management.startup.discovery import discover_directories
 from objstore.drive_management.startup.linked_catalog import reject_linked_catalogs
 from objstore.drive_management.startup.plan import (

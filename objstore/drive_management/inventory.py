@@ -13,7 +13,7 @@ from objstore.cluster.drive_marks import CATALOG, OUT, RETIRED, Marks, read_mark
 from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in, slot_of
 from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.nodes import REMOVED, list_nodes
-from objstore.cluster.rings import METADATA_RINGS, newest_ring
+from objstore.cluster.stored_rings import METADATA_RINGS, newest_ring
 from objstore.consensus.quorum import majority_size
 from objstore.drive_management.directories import UNLISTED, DataDirectories
 from objstore.drive_management.drive_list import PublishedDirectory, published_directories

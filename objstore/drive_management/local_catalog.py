@@ -18,8 +18,8 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import read_marks
 from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.ring_builder import local_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS, read_rings
 from objstore.cluster.small_catalog import is_small
+from objstore.cluster.stored_rings import METADATA_RINGS, read_rings
 from objstore.cluster.tolerance import domains_needed, read_tolerance
 from objstore.consensus import Membership, ReplicaId
 from objstore.drive_management.directories import DataDirectory

@@ -22,7 +22,7 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.folder_io import in_folder
 from objstore.cluster.nodes import NEW, NodeRecord, list_nodes, record_node
-from objstore.cluster.rings import holds_data
+from objstore.cluster.stored_rings import holds_data
 from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
 from objstore.model.errors import Unavailable
 from objstore.model.names import NodeId

@@ -15,7 +15,7 @@ from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.ring_builder import PlacementError, ReplicaRule
-from objstore.cluster.rings import DATA_RINGS, read_rings, rings_in_use
+from objstore.cluster.stored_rings import DATA_RINGS, read_rings, rings_in_use
 from objstore.cluster.tolerance import (
     DRIVES_MIN,
     can_lose_two_drives,

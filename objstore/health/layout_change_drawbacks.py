@@ -8,7 +8,7 @@ from itertools import groupby, islice
 from typing import Final, NamedTuple
 
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.rings import METADATA_RINGS, read_rings, rings_in_use
+from objstore.cluster.stored_rings import METADATA_RINGS, read_rings, rings_in_use
 from objstore.model.names import NodeId
 from objstore.placement import Ring, count_nodes
 from objstore.replication.quorums import stored_schemes

@@ -17,7 +17,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from objstore.consensus.quorum import majority_size
-from objstore.metadata.replicas.leadership.partition_plan import VOTERS_MIN
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import VOTERS_MIN
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, is_catalog_drive, role_of
 from objstore.model.names import DriveId
 from objstore.model.reports.fault_tolerance import LossLimit, LossLimits

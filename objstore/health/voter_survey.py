@@ -13,7 +13,7 @@ from objstore.cluster.control.keys import HEALTH_PROBE_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_twins import read_twins
 from objstore.cluster.nodes import REMOVED, list_nodes
-from objstore.cluster.rings import METADATA_RINGS, newest_ring
+from objstore.cluster.stored_rings import METADATA_RINGS, newest_ring
 from objstore.consensus import ReplicaId
 from objstore.consensus.quorum import majority_size
 from objstore.health.fault_tolerance import Survey

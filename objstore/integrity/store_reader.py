@@ -23,7 +23,7 @@ from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.cluster.drive_marks import RETIRED
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, slot_of
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
-from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
+from objstore.cluster.stored_rings import DATA_RINGS, METADATA_RINGS
 from objstore.drive_management.startup.control_mirror import cluster_known_in
 from objstore.drive_management.startup.file_owners import require_readable
 from objstore.drive_management.startup.labels import of_main_store

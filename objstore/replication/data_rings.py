@@ -22,7 +22,7 @@ from objstore.cluster.drive_marks import Marks
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import NEW, NodeRecord, list_nodes
 from objstore.cluster.ring_builder import DataMembers, data_members, next_ring
-from objstore.cluster.rings import (
+from objstore.cluster.stored_rings import (
     DATA_RINGS,
     InvalidRing,
     PlacementError,
@@ -30,7 +30,7 @@ from objstore.cluster.rings import (
     ring_key,
     ring_version,
 )
-from objstore.cluster.rings import read_rings as read_all_rings
+from objstore.cluster.stored_rings import read_rings as read_all_rings
 from objstore.cluster.tolerance import (
     can_lose_two_drives,
     count_data_nodes,

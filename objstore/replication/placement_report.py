@@ -15,7 +15,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import read_capacities
 from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import list_nodes
-from objstore.cluster.rings import METADATA_RINGS, newest_ring
+from objstore.cluster.stored_rings import METADATA_RINGS, newest_ring
 from objstore.consensus.quorum import majority_size
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.objects import Scheme

@@ -27,7 +27,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_marks import read_marks
 from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import NEW, NodeRecord, list_nodes
-from objstore.cluster.rings import (
+from objstore.cluster.stored_rings import (
     DATA_RINGS,
     InvalidRing,
     PlacementError,

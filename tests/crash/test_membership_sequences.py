@@ -28,7 +28,7 @@ TUNED = {
     **FEW_FOLDERS,
     **BUSY_MACHINE,
     "objstore.etcd.member.local_member.RETRY_MAX_S": 2.0,
-    "objstore.etcd.member_selection._INTERVAL_S": 1.0,
+    "objstore.etcd.members_job._INTERVAL_S": 1.0,
     "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
     "objstore.node_management.joining.join._LONE_START_S": 0.5,
 }

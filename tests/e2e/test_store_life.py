@@ -14,7 +14,7 @@ from tests.kit.machines.mixed_cluster import CURRENT
 from tests.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.system(long=True), pytest.mark.usefixtures("etcd_program")]
-TUNED = TINY | {"objstore.etcd.member_selection._INTERVAL_S": 1.0}
+TUNED = TINY | {"objstore.etcd.members_job._INTERVAL_S": 1.0}
 
 
 def fill_standalone(cluster):

@@ -21,7 +21,7 @@ TUNED = {
     **few_partitions(32),
     **FEW_FOLDERS,
     "objstore.etcd.member.local_member.RETRY_MAX_S": 1.0,
-    "objstore.etcd.member_selection._INTERVAL_S": 1.0,
+    "objstore.etcd.members_job._INTERVAL_S": 1.0,
     "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
 }
 CONFIG = Config(read_timeout=300, retries={"mode": "standard", "total_max_attempts": 5})

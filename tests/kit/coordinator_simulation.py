@@ -23,7 +23,7 @@ from typing import Final
 
 from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.nodes import DRAINED, REMOVED
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.stored_rings import METADATA_RINGS
 from objstore.cluster.tolerance import TOLERANCE_KEY
 from objstore.health.loss_limits import serving_limit
 from objstore.health.voter_survey import (
@@ -35,7 +35,7 @@ from objstore.health.voter_survey import (
 from objstore.metadata.cluster_catalog.availability import FAILOVER_S
 from objstore.metadata.cluster_catalog.replication_status import ReplicationStatus
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
-from objstore.metadata.replicas.leadership.leader_assignments import decode_assignments
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import decode_assignments
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 from objstore.replication.quorums import Place

@@ -30,7 +30,7 @@ from objstore.metadata.cluster_catalog.coordination import Coordination
 from objstore.metadata.cluster_catalog.partition_map import PartitionMap
 from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.coordinator import driver
-from objstore.metadata.replicas.leadership import leader_assignments
+from objstore.metadata.replicas.leaders_and_voters import leader_assignments
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.features import DRIVE_TOLERANCE
 from objstore.model.names import DriveId, NodeId

@@ -13,7 +13,7 @@ from objstore.consensus import Epoch, Membership, ReplicaId
 from objstore.consensus.membership import NO_MEMBERSHIP
 from objstore.metadata.cluster_catalog.replication_status import Holders
 from objstore.metadata.replicas import events
-from objstore.metadata.replicas.leadership.partition_plan import keeps_quorum, next_change
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import keeps_quorum, next_change
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.names import PartitionId
 

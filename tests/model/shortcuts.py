@@ -22,7 +22,7 @@ _INTERVALS_S = {
     "objstore.jobs.healing.rebuild._IDLE_S": 0.25,
     "objstore.jobs.events.change_log._SAVE_S": 0.1,
     "objstore.jobs.runner._ROLE_POLL_S": 0.1,
-    "objstore.metadata.replicas.leadership.leader_balance.STEADY_S_MAX": 1.0,
+    "objstore.metadata.replicas.leaders_and_voters.leader_balance.STEADY_S_MAX": 1.0,
 }
 _SCRUB_WAIT_S = 5.0
 

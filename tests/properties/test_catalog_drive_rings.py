@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from objstore.cluster import ring_builder
 from objstore.cluster.drive_marks import OUT, RETIRED
 from objstore.cluster.ring_builder import ReplicaRule, ring_of_nodes
-from objstore.cluster.rings import METADATA_RINGS, require_valid
+from objstore.cluster.stored_rings import METADATA_RINGS, require_valid
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.placement import Member, assign, sort_members
 from objstore.placement.shares import find_domains

@@ -21,14 +21,14 @@ from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import ABSENT, DRAINED, STORAGE, record_node
 from objstore.cluster.ring_builder import ReplicaRule
-from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, read_rings
+from objstore.cluster.stored_rings import BALANCED_RING, DATA_RINGS, read_rings
 from objstore.cluster.tolerance import store_drive_tolerance, store_tolerance
 from objstore.consensus import Membership
 from objstore.health.fault_tolerance import Survey, ToleranceHandler
 from objstore.health.loss_limits import Voters
 from objstore.health.node_loss_verdict import RedundancyHandler
 from objstore.jobs.healing.rebuild import mark_for_rebuild
-from objstore.metadata.replicas.leadership.partition_plan import to_demote
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import to_demote
 from objstore.model.drive_roles import role_of
 from objstore.model.errors import DriveUnavailable
 from objstore.model.objects import Extent

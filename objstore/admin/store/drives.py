@@ -13,8 +13,8 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.cluster.absences import ABSENT_DRIVES
 from objstore.cluster.drive_marks import OUT, RETIRED, write_mark
 from objstore.cluster.feature_level import FeatureGate
-from objstore.cluster.rings import METADATA_RINGS, PlacementError, newest_ring
 from objstore.cluster.small_catalog import is_small, small_catalog_drives
+from objstore.cluster.stored_rings import METADATA_RINGS, PlacementError, newest_ring
 from objstore.drive_management.inventory import KnownDrive
 from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
 from objstore.model.drive_roles import DATA_ROLE, DriveRole

@@ -17,7 +17,7 @@ from objstore.cluster.control.reader import ControlReader, digest_of
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.writer import open_control_writer
 from objstore.cluster.drive_records import DRIVES, DriveRecord
-from objstore.cluster.rings import DATA_RINGS, ring_key
+from objstore.cluster.stored_rings import DATA_RINGS, ring_key
 from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE, key_file_text, read_key_copies
 from objstore.drive_management.minio_notes import SETTINGS
 from objstore.drive_management.store_key import inspect_store_key

@@ -358,7 +358,7 @@ cluster.add_command(control_store)
 @click.argument("file", type=PATH)
 @_on_node("No backup was created:")
 def save(target: _Node, *, file: Path, is_json: bool) -> int:
-    from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
+    from objstore.cli.cluster import control_store_backup as saving  # noqa: PLC0415 - keeps --help fast
 
     saved, is_own = saving.save_control(*target, file)
     lines = [f"Saved {counted(len(saved.items), 'record')} of cluster {saved.cluster} to {file}"]
@@ -384,7 +384,7 @@ def save(target: _Node, *, file: Path, is_json: bool) -> int:
 @click.argument("directory", metavar="DIR", type=DIRECTORY)
 @yes_option
 def load(*, file: Path, directory: Path, is_json: bool) -> int:
-    from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
+    from objstore.cli.cluster import control_store_backup as saving  # noqa: PLC0415 - keeps --help fast
     from objstore.etcd.recovery.mirror_restore import restore_copy  # noqa: PLC0415
 
     confirm(

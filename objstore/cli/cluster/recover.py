@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.cli.cluster.backup import time_of
+from objstore.cli.cluster.control_store_backup import time_of
 from objstore.cli.output import echo
 from objstore.etcd.recovery.rebuild import RECOVER
 from objstore.model.errors import Unavailable

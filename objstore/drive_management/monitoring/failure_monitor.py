@@ -10,8 +10,8 @@ shards, its catalog and its copy of the control store.
 - Another offline drive of this node: the two exchange their paths.
 - Catalog lost or corrupt, including corruption that a lookup runs into: reinitialized, which gives the drive a new ID but keeps
   its shards. The catalog is quarantined, and the drive then recovers as after a wipe.
-- Filesystem failed: offline until it is remounted, or is writable after a delay (`failed_mount`). It may have lost writes, so it
-  is then also reinitialized.
+- Filesystem failed: offline until it is remounted, or is writable after a delay (`remount_retries`). It may have lost writes, so
+  it is then also reinitialized.
 - Anything else (missing, unmounted, a disk of another node, partly deleted): offline and untouched until that changes.
 
 A drive's catalog is discarded only if the other drives hold all committed entries. Until they do, it is kept, and it serves
@@ -41,7 +41,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import same_directory
 from objstore.config.volumes import volume_of
 from objstore.drive_management.directories import DataDirectories, DataDirectory
-from objstore.drive_management.failed_mount import FailedMount
+from objstore.drive_management.remount_retries import FailedMount
 from objstore.drive_management.startup.discovery import is_filesystem, read_remote_control
 from objstore.drive_management.startup.labels import DriveLabel, misplacement, read_labels
 from objstore.jobs.healing.rebuild import mark_for_rebuild

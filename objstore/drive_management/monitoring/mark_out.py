@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from objstore.cluster.absences import ABSENT_DRIVES, Absence, AbsenceTimer
 from objstore.cluster.drive_capacities import read_drive_counts
 from objstore.cluster.drive_marks import CATALOG, OUT, RETIRED, Marks, write_mark
-from objstore.cluster.rings import (
+from objstore.cluster.stored_rings import (
     DATA_RINGS,
     METADATA_RINGS,
     PlacementError,

@@ -28,7 +28,7 @@ from objstore.cluster.drive_records import (
     same_directory,
 )
 from objstore.cluster.nodes import list_nodes
-from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
+from objstore.cluster.stored_rings import DATA_RINGS, METADATA_RINGS
 from objstore.config.volumes import SET_ASIDE_NAME, volume_of
 from objstore.drive_management.startup.control_mirror import cluster_known_in
 from objstore.drive_management.startup.facts import NO_NODE, DirectoryProbe, RecordedLayout

@@ -22,7 +22,7 @@ from objstore.cluster.drive_records import DRIVES, records_in
 from objstore.cluster.failure_detector import Health
 from objstore.cluster.nodes import REMOVED, list_nodes
 from objstore.cluster.peers.peers import Peers
-from objstore.cluster.rings import DATA_RINGS, newest_ring
+from objstore.cluster.stored_rings import DATA_RINGS, newest_ring
 from objstore.cluster.tolerance import read_drive_tolerance
 from objstore.drive_management.startup.plan import REPLICATED_MIN
 from objstore.etcd.client.store import EtcdControlStore

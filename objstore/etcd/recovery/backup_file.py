@@ -15,7 +15,7 @@ import msgspec
 from objstore.cluster.control.cluster_id import BEGUN_KEY, RECOVERIES_KEY, RESTORED_KEY
 from objstore.cluster.control.lineage import SESSIONS
 from objstore.cluster.control.store import CLUSTER_KEY, Item
-from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS, ring_key
+from objstore.cluster.stored_rings import DATA_RINGS, METADATA_RINGS, ring_key
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
 from objstore.model.instant import Instant
 from objstore.model.versioned import RecordCodec

@@ -22,7 +22,7 @@ from objstore.cluster.control.lineage import STAMPS, ControlDump, Fork
 from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.consensus import Epoch
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
-from objstore.metadata.replicas.leadership.leader_assignments import (
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import (
     LeaderAssignment,
     decode_assignments,
 )

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from objstore.cluster.rings import METADATA_RINGS, newest_ring
+from objstore.cluster.stored_rings import METADATA_RINGS, newest_ring
 from objstore.integrity.scrub import calls
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.model.errors import DriveUnavailable, ObjstoreError

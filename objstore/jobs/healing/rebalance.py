@@ -31,7 +31,7 @@ import structlog
 from objstore.cluster.control.keys import LATE_WRITES_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import read_drive_counts
-from objstore.cluster.rings import BALANCED_RING, is_balanced
+from objstore.cluster.stored_rings import BALANCED_RING, is_balanced
 from objstore.jobs.heal_progress import cost_of
 from objstore.jobs.healing.batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
 from objstore.jobs.healing.checkpoint import Goal, HealCheckpoint, Urgency

@@ -15,11 +15,11 @@ from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.control.store import Change, ControlStore, Item
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.nodes import NODES, REMOVED, decode_node
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.stored_rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.election import COORDINATOR_KEY, coordinator_in
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leadership.leader_assignments import (
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import (
     LeaderAssignment,
     decode_assignments,
 )

@@ -23,8 +23,8 @@ from objstore.metadata.replicas.events import (
     TransferReady,
 )
 from objstore.metadata.replicas.hosting.host import ReplicaHost
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
-from objstore.metadata.replicas.leadership.partition_plan import to_demote
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignment
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import to_demote
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import NotLeader
 from objstore.model.names import NodeId, PartitionId

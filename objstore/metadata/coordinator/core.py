@@ -22,11 +22,18 @@ import msgspec
 from objstore.consensus import Epoch, Membership, ReplicaId
 from objstore.metadata.coordinator.connectivity import Connectivity, is_quorum
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leadership.decisions import ReplicaView, missing_leaders, next_steps
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
-from objstore.metadata.replicas.leadership.leader_balance import LeaderBalance
-from objstore.metadata.replicas.leadership.partition_plan import matches_target
-from objstore.metadata.replicas.leadership.stripe_balance import gathering_moves, stripe_swaps
+from objstore.metadata.replicas.leaders_and_voters.decisions import (
+    ReplicaView,
+    missing_leaders,
+    next_steps,
+)
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignment
+from objstore.metadata.replicas.leaders_and_voters.leader_balance import LeaderBalance
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import matches_target
+from objstore.metadata.replicas.leaders_and_voters.stripe_balance import (
+    gathering_moves,
+    stripe_swaps,
+)
 from objstore.model.names import NodeId, PartitionId
 
 __all__ = ["Coordinator", "NodeReport"]

@@ -27,7 +27,7 @@ from objstore.metadata.coordinator.election import (
     TermStore,
 )
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignments
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
 from objstore.runtime import timeouts

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final, Self
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.replicas.leadership.stripe_balance import preferred_leaders
+from objstore.metadata.replicas.leaders_and_voters.stripe_balance import preferred_leaders
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring, count_domains
 

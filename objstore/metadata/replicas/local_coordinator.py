@@ -35,9 +35,13 @@ from objstore.metadata.replicas.events import (
     TransferLeadership,
 )
 from objstore.metadata.replicas.hosting.host import ReplicaHost
-from objstore.metadata.replicas.leadership.decisions import ReplicaView, missing_leaders, next_steps
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignments
-from objstore.metadata.replicas.leadership.leader_balance import LeaderBalance
+from objstore.metadata.replicas.leaders_and_voters.decisions import (
+    ReplicaView,
+    missing_leaders,
+    next_steps,
+)
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignments
+from objstore.metadata.replicas.leaders_and_voters.leader_balance import LeaderBalance
 from objstore.metadata.replicas.reads.follower_board import FollowerBoard
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.drive_roles import role_of

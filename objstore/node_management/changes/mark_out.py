@@ -19,7 +19,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.nodes import ABSENT, NODES, REMOVED, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
-from objstore.cluster.rings import DATA_RINGS, read_rings
+from objstore.cluster.stored_rings import DATA_RINGS, read_rings
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.features import BASE_LEVEL
 from objstore.model.instant import Clock

@@ -11,7 +11,7 @@ from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.nodes import NODES, list_nodes
 from objstore.cluster.peers.peers import Peers
-from objstore.cluster.rings import METADATA_RINGS, holds_data
+from objstore.cluster.stored_rings import METADATA_RINGS, holds_data
 from objstore.model.errors import Unavailable
 from objstore.runtime.tasks import Pacer, background
 

@@ -16,7 +16,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.nodes import DRAINED, NodeRecord, list_nodes
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import cluster_metadata_ring, older_nodes
-from objstore.cluster.rings import (
+from objstore.cluster.stored_rings import (
     DATA_RINGS,
     METADATA_RINGS,
     PlacementError,
@@ -25,7 +25,7 @@ from objstore.cluster.rings import (
 )
 from objstore.health.layout_change_drawbacks import Rings
 from objstore.metadata.cluster_catalog.replication_status import Holders
-from objstore.metadata.replicas.leadership.partition_plan import VOTERS_MIN
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import VOTERS_MIN
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import NodeId, PartitionId
 from objstore.model.plural import counted

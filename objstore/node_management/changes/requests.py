@@ -19,7 +19,7 @@ from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import DRAINED, REMOVED, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import PlacementError, cluster_metadata_ring
-from objstore.cluster.rings import (
+from objstore.cluster.stored_rings import (
     DATA_RINGS,
     METADATA_RINGS,
     is_balanced,

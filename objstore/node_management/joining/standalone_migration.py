@@ -26,7 +26,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteContr
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore, Item
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs
 from objstore.cluster.ring_builder import migrated_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS, ring_key
+from objstore.cluster.stored_rings import METADATA_RINGS, ring_key
 from objstore.config.settings import Settings, StorageSettings
 from objstore.drive_management.control_store import open_control
 from objstore.drive_management.directories import DataDirectories

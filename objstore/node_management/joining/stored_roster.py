@@ -13,7 +13,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import Item
 from objstore.cluster.nodes import NODES, decode_node
 from objstore.cluster.peers.roster import Roster
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.stored_rings import METADATA_RINGS
 from objstore.config.nodes import listed_nodes, own_node
 from objstore.config.settings import ClusterSettings
 from objstore.drive_management.startup.control_mirror import FOLDER, cluster_known_in

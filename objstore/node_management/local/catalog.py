@@ -13,7 +13,7 @@ from objstore.cluster.failure_detector import Health
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.stored_rings import METADATA_RINGS
 from objstore.drive_management.directories import DataDirectories
 from objstore.drive_management.large_pages import permit_large_pages
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror

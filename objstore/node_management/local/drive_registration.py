@@ -39,7 +39,7 @@ from objstore.cluster.nodes import (
     list_nodes,
     record_node,
 )
-from objstore.cluster.rings import holds_data
+from objstore.cluster.stored_rings import holds_data
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings, Settings
 from objstore.drive_management.directories import DataDirectories

@@ -33,7 +33,7 @@ from objstore.cluster.control.keys import EMPTIED_KEY, PENDING_KEY
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.nodes import REMOVED, NodeRecord, record_node
 from objstore.cluster.ring_builder import PlacementError
-from objstore.cluster.rings import DATA_RINGS
+from objstore.cluster.stored_rings import DATA_RINGS
 from objstore.consensus import Epoch, ReplicaId
 from objstore.etcd.recovery.backup_file import decode_saved
 from objstore.etcd.recovery.rebuild import (
@@ -45,7 +45,7 @@ from objstore.etcd.recovery.rebuild import (
 from objstore.etcd.recovery.rebuild_rules import is_named
 from objstore.health.diagnosis import Problem
 from objstore.jobs.healing.rebuild import marked_for_rebuild
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignments
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignments
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.plural import counted

@@ -12,12 +12,12 @@ from objstore.cluster.control.keys import EXPELLED, LEADERS_KEY
 from objstore.cluster.control.store import Item
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, records_in, slot_of
 from objstore.cluster.nodes import DRAINED, NODES, REMOVED, NodeRecord, decode_node
-from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, METADATA_RINGS
+from objstore.cluster.stored_rings import BALANCED_RING, DATA_RINGS, METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.consensus.membership import NO_REPLICA
 from objstore.etcd.recovery.rebuild_rules import is_named
 from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
-from objstore.metadata.replicas.leadership.leader_assignments import decode_assignments
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import decode_assignments
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId, PartitionId

@@ -54,7 +54,7 @@ from objstore.drive_management.startup.catalog_paths import log_unlisted_catalog
 from objstore.drive_management.startup.control_mirror import FOLDER
 from objstore.etcd.cluster_control import ClusterControl, open_cluster_control
 from objstore.etcd.drives.startup_location import ControlLocation, locate_control
-from objstore.etcd.member_selection import EtcdMembersJob
+from objstore.etcd.members_job import EtcdMembersJob
 from objstore.etcd.node_role import NodeSetup, needed_program
 from objstore.etcd.propagation.peer_sync import await_current
 from objstore.etcd.propagation.serving_leases import ServingLeases

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
 from objstore.cluster.feature_level import FeatureGate
-from objstore.cluster.rings import METADATA_RINGS, newest_ring
+from objstore.cluster.stored_rings import METADATA_RINGS, newest_ring
 from objstore.config.settings import Settings
 from objstore.drive_management.directories import DataDirectories
 from objstore.drive_management.inventory import DriveInventory

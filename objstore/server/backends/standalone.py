@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.rings import BALANCED_RING
+from objstore.cluster.stored_rings import BALANCED_RING
 from objstore.cluster.tolerance import require_enough, store_drive_tolerance, store_tolerance
 from objstore.config.root_keys import (
     ROOT_KEYS_FILE,

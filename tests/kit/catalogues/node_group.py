@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from objstore.cluster.control.store import Change, ControlStore
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.stored_rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.metadata import partitioning
@@ -20,7 +20,7 @@ from objstore.metadata.cluster_catalog.assembly import CatalogNode
 from objstore.metadata.cluster_catalog.catalog import ClusterCatalog
 from objstore.metadata.cluster_catalog.replica_host import NodeHost
 from objstore.metadata.coordinator import driver
-from objstore.metadata.replicas.leadership import leader_assignments as leader_names
+from objstore.metadata.replicas.leaders_and_voters import leader_assignments as leader_names
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import Unavailable
 from objstore.model.names import DriveId, NodeId, Zone

@@ -15,7 +15,7 @@ import apsw
 from objstore.cluster.control.keys import LEADERS_KEY
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.partitioning import partitions_of
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignment
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec

@@ -26,7 +26,7 @@ from objstore.config.cluster_secret import read_secret_file
 from objstore.config.settings import Settings
 from objstore.drive_management.directories import DataDirectories
 from objstore.etcd.cluster_control import ClusterControl
-from objstore.etcd.member_selection import EtcdMembersJob
+from objstore.etcd.members_job import EtcdMembersJob
 from objstore.etcd.propagation.serving_leases import ServingLeases
 from objstore.health.diagnosis import Diagnosis
 from objstore.model.errors import ObjstoreError

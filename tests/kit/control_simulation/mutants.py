@@ -230,7 +230,7 @@ MUTANTS: Final = {
         module=_LIFE,
     ),
     "online-voters-are-removed-first": Mutant(
-        "objstore.metadata.replicas.leadership.partition_plan.next_change",
+        "objstore.metadata.replicas.leaders_and_voters.partition_plan.next_change",
         "if voter in offline",
         "if False",
         seed=90,

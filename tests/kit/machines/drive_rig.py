@@ -43,7 +43,7 @@ _TUNED: Final = {
     "objstore.etcd.member.local_member.RETRY_MAX_S": 1.0,
     "objstore.jobs.healing.rebalance._IDLE_S": 0.5,
     "objstore.jobs.healing.repair._IDLE_S": 0.5,
-    "objstore.etcd.member_selection._INTERVAL_S": 1.0,
+    "objstore.etcd.members_job._INTERVAL_S": 1.0,
     **with_timeouts(demote_s=3.0, fallback_s=2.0),
 }
 Promise = dict[str, Any] | None

@@ -26,7 +26,9 @@ from tests.kit.waiting import wait_until
 __all__ = ["SsdStore"]
 
 _SIZES: Final = (100, 40 * KIB, 600 * KIB)
-_QUICK_RETURN: Final = {"objstore.metadata.replicas.leadership.leader_balance.STEADY_S_MAX": 0.5}
+_QUICK_RETURN: Final = {
+    "objstore.metadata.replicas.leaders_and_voters.leader_balance.STEADY_S_MAX": 0.5
+}
 
 
 class SsdStore(CodedCluster):

@@ -22,7 +22,7 @@ from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import NEW_CLUSTER_KEY
 from objstore.cluster.nodes import STORAGE, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import BALANCED_RING
+from objstore.cluster.stored_rings import BALANCED_RING
 from objstore.cluster.tolerance import DRIVE_TOLERANCE_KEY
 from objstore.health.fault_tolerance import Survey, ToleranceHandler
 from objstore.model.errors import InvalidArgument

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from objstore.cluster.ring_builder import migrated_metadata_ring, next_ring, ring_of_nodes
-from objstore.cluster.rings import InvalidRing, PlacementError
+from objstore.cluster.stored_rings import InvalidRing, PlacementError
 from objstore.placement import Member, Ring
 from objstore.placement.ring import pack_table
 

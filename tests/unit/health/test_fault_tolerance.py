@@ -8,7 +8,7 @@ from objstore.cli.admin.tolerance import _plan_lines
 from objstore.cli.cluster.status import ClusterStatus
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.feature_level import FeatureGate
-from objstore.cluster.rings import BALANCED_RING
+from objstore.cluster.stored_rings import BALANCED_RING
 from objstore.cluster.tolerance import read_tolerance, require_enough, store_tolerance
 from objstore.health.fault_tolerance import Survey, ToleranceHandler
 from objstore.health.node_loss_verdict import Redundancy

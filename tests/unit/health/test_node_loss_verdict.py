@@ -11,7 +11,7 @@ import pytest
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import DRAINED, REMOVED, NodeRecord, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS, newest_ring
+from objstore.cluster.stored_rings import BALANCED_RING, METADATA_RINGS, newest_ring
 from objstore.health.fault_tolerance import ToleranceHandler
 from objstore.health.layout_change_drawbacks import Rings
 from objstore.health.node_loss_verdict import SAFETY, Redundancy, RedundancyHandler, line_of

@@ -17,7 +17,7 @@ from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import mark_new_store
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, STORAGE, WITNESS, list_nodes, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import (
+from objstore.cluster.stored_rings import (
     BALANCED_RING,
     DATA_RINGS,
     METADATA_RINGS,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from objstore.cluster.nodes import REMOVED, record_node
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.stored_rings import METADATA_RINGS
 from objstore.health.voter_survey import ClusterSurvey
 from objstore.metadata.cluster_catalog.replication_status import Holders, ReplicationStatus
 from objstore.model.errors import StorageFull, Unavailable

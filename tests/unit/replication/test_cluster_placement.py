@@ -22,7 +22,7 @@ from objstore.cluster.nodes import (
     list_nodes,
     record_node,
 )
-from objstore.cluster.rings import (
+from objstore.cluster.stored_rings import (
     BALANCED_RING,
     DATA_RINGS,
     METADATA_RINGS,

@@ -10,7 +10,7 @@ import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.drive_records import DRIVES, DriveRecord
-from objstore.cluster.rings import PlacementError
+from objstore.cluster.stored_rings import PlacementError
 from objstore.model.errors import RingUnknown
 from objstore.model.objects import Scheme
 from objstore.replication import isal

@@ -41,8 +41,8 @@ from objstore.metadata.replicas.hosting.low_space import LowDrives
 from objstore.metadata.replicas.hosting.offline_log_retention import OfflineReplicas
 from objstore.metadata.replicas.hosting.partition_members import PartitionMembers
 from objstore.metadata.replicas.hosting.statistics import ReplicaStatistics, replica_statistics
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
-from objstore.metadata.replicas.leadership.partition_plan import with_majority_in
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignment
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import with_majority_in
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.scheduling_lag import SchedulingLag
 from objstore.metadata.sqlite.reader import CatalogReader

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from objstore.consensus import Membership, ReplicaId
-from objstore.metadata.replicas.leadership.partition_plan import matches_target
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import matches_target
 from objstore.metadata.replicas.log import LogEnd
 from objstore.model.names import PartitionId
 

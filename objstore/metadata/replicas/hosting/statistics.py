@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from objstore.consensus import Membership, ReplicaId
-from objstore.metadata.replicas.leadership.partition_plan import with_majority_in
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import with_majority_in
 from objstore.model.names import PartitionId
 
 __all__ = ["NO_REPLICAS", "STATES", "ReplicaStatistics", "replica_statistics"]

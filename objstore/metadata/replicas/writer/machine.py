@@ -58,7 +58,7 @@ from objstore.metadata.replicas.events import (
     TransferReady,
     Unreadable,
 )
-from objstore.metadata.replicas.leadership.partition_plan import keeps_quorum, next_change
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import keeps_quorum, next_change
 from objstore.metadata.replicas.log import ReplicaLog, is_one_statement
 from objstore.metadata.replicas.partition import (
     PartitionReplica,

@@ -19,7 +19,7 @@ import apsw
 from objstore.cluster.control.keys import FOUNDED, STORES
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.ring_builder import local_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.stored_rings import METADATA_RINGS
 from objstore.consensus import Membership, ReplicaId
 from objstore.drive_management.directories import DataDirectories, DataDirectory
 from objstore.metadata.cluster_catalog.bootstrap import (
@@ -34,7 +34,7 @@ from objstore.metadata.cluster_catalog.replication_status import (
     ReplicationStatusBoard,
 )
 from objstore.metadata.coordinator.driver import CoordinatorJob
-from objstore.metadata.replicas.leadership.partition_plan import (
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import (
     keeps_quorum,
     matches_target,
     next_change,

@@ -18,7 +18,7 @@ from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import BUCKETS
 from objstore.config.settings import Settings
 from objstore.drive_management.directories import DataDirectories
-from objstore.etcd.member_selection import EtcdMembersJob
+from objstore.etcd.members_job import EtcdMembersJob
 from objstore.jobs.healing.data_ring import DataRingJob
 from objstore.jobs.job import Job
 from objstore.model.errors import ObjstoreError

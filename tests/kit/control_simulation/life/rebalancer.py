@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.rings import BALANCED_RING, is_balanced
+from objstore.cluster.stored_rings import BALANCED_RING, is_balanced
 from objstore.model.limits import KIB, MIB
 from objstore.model.names import DataId
 from objstore.model.objects import Extent, Scheme

@@ -11,7 +11,7 @@ from typing import Final
 
 from objstore.cluster.control.store import Item as ControlItem
 from objstore.cluster.nodes import NODES, NodeRecord, decode_node
-from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
+from objstore.cluster.stored_rings import DATA_RINGS, METADATA_RINGS
 from objstore.config.control_address import KEY_PREFIX
 from objstore.config.settings import Settings, build_settings
 from objstore.metadata.cluster_catalog.bootstrap import members_of

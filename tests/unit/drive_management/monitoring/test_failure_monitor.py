@@ -14,15 +14,15 @@ import pytest
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.settings import Settings, StorageSettings
-from objstore.drive_management import failed_mount
+from objstore.drive_management import remount_retries as failed_mount
 from objstore.drive_management.directories import DataDirectory
-from objstore.drive_management.failed_mount import FailedMount
 from objstore.drive_management.monitoring import failure_monitor as monitor
 from objstore.drive_management.monitoring.failure_monitor import (
     DriveState,
     check_directory,
     verify_writable,
 )
+from objstore.drive_management.remount_retries import FailedMount
 from objstore.metadata import partitioning
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, FORMAT_VERSION

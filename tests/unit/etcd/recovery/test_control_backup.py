@@ -8,7 +8,7 @@ from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.lineage import SESSIONS
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import CLUSTER_KEY, Item
-from objstore.cluster.rings import DATA_RINGS, ring_key
+from objstore.cluster.stored_rings import DATA_RINGS, ring_key
 from objstore.etcd.recovery.backup_file import (
     RESTORED_KEY,
     decode_saved,

@@ -19,7 +19,7 @@ from objstore.etcd.recovery import rollback_merge as control_merge
 from objstore.etcd.recovery.backup_file import recovered_content
 from objstore.etcd.recovery.rollback_merge import merge
 from objstore.etcd.recovery.rollback_repair import RESOLVE, ControlRepair
-from objstore.metadata.replicas.leadership.leader_assignments import (
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import (
     LeaderAssignment,
     decode_assignments,
 )

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.cluster.rings import is_balanced
+from objstore.cluster.stored_rings import is_balanced
 from objstore.jobs.heal_progress import RateMeter
 from objstore.jobs.healing import engine as healing
 from objstore.jobs.healing.engine import HealingNodes

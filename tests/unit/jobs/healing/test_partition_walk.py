@@ -10,7 +10,7 @@ from random import Random
 import msgspec
 import pytest
 
-from objstore.cluster.rings import is_balanced
+from objstore.cluster.stored_rings import is_balanced
 from objstore.jobs.healing import partition_walk, rebalance
 from objstore.jobs.healing.partition_walk import PartitionWalk
 from objstore.metadata.sqlite.reference_scan_by_key import ReferencePosition

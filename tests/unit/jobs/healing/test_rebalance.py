@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from objstore.cluster.rings import BALANCED_RING, is_balanced
+from objstore.cluster.stored_rings import BALANCED_RING, is_balanced
 from objstore.jobs.cleanup.gc import GarbageCollector
 from objstore.jobs.healing.rebalance import Rebalancer, Urgency
 from objstore.jobs.healing.rebalance_progress import obstacle, read_progress, set_throttle

@@ -8,7 +8,7 @@ import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.metadata.cluster_catalog.partition_map import FollowedAssignments, PartitionMap
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignments
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignments
 
 
 def test_call_in_flight_is_cancelled_when_its_partition_is_assigned_a_new_leader(tmp_path):

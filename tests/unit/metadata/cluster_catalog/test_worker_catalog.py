@@ -8,7 +8,7 @@ from objstore.metadata import partitioning
 from objstore.metadata.cluster_catalog import worker_catalog
 from objstore.metadata.cluster_catalog.settled_board import SETTLED
 from objstore.metadata.cluster_catalog.worker_catalog import MainProcessNode, WorkerCatalog
-from objstore.metadata.replicas.leadership import leader_assignments as leader_names
+from objstore.metadata.replicas.leaders_and_voters import leader_assignments as leader_names
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.replicated_catalog import WorkerReplicas
 from objstore.rpc.shared_page import SharedPage

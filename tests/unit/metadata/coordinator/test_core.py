@@ -10,7 +10,7 @@ import pytest
 from objstore.consensus import Membership
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignment
 
 VOTERS = ("r-a", "r-b", "r-c")
 LAYOUT = Layout(1, frozenset("abc"), {f"r-{node}": node for node in "abcd"}, {0: VOTERS})

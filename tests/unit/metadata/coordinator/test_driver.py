@@ -10,7 +10,7 @@ from objstore.metadata.coordinator import driver as driver_module
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.coordinator.driver import CoordinatorDriver
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leadership.leader_assignments import decode_assignments
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import decode_assignments
 from objstore.model.errors import NotLeader
 from objstore.runtime.tasks import background
 from tests.kit.fakes.followed import following

@@ -9,7 +9,7 @@ import pytest
 from objstore.cluster.ring_stripes import STRIPES, assign_striped
 from objstore.metadata.coordinator.core import PREFER_AGAIN_S, Coordinator, NodeReport
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignment
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignment
 from objstore.placement import Member
 
 PARTITIONS = 64

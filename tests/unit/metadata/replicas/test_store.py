@@ -19,8 +19,8 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
 from objstore.metadata.replicas.events import Bootstrap, ImageRead, Rejoined
-from objstore.metadata.replicas.leadership.leader_assignments import LeaderAssignments
-from objstore.metadata.replicas.leadership.leader_balance import LeaderBalance
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import LeaderAssignments
+from objstore.metadata.replicas.leaders_and_voters.leader_balance import LeaderBalance
 from objstore.metadata.replicas.local_coordinator import TICK_S
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.writer.machine import ReplicaMachine

@@ -14,7 +14,7 @@ from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, WITNESS, list_nodes
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import cluster_metadata_ring
-from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS
+from objstore.cluster.stored_rings import BALANCED_RING, METADATA_RINGS
 from objstore.drive_management.inventory import KnownDrive
 from objstore.jobs.healing.rebalance_progress import MoveProgress, note_progress
 from objstore.model.errors import InvalidArgument, Unavailable

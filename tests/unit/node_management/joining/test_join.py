@@ -14,7 +14,7 @@ from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.nodes import REMOVED, STORAGE, NodeRecord, record_node
 from objstore.cluster.peers.peers import DISCOVER
 from objstore.cluster.peers.secret import new_secret
-from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.stored_rings import METADATA_RINGS
 from objstore.config.settings import ClusterSettings
 from objstore.etcd.drives.startup_location import ControlLocation
 from objstore.etcd.initial_members import NodeAddress, initial_cluster_option

@@ -12,7 +12,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteContr
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in
 from objstore.cluster.peers.secret import new_secret
-from objstore.cluster.rings import METADATA_RINGS, read_rings
+from objstore.cluster.stored_rings import METADATA_RINGS, read_rings
 from objstore.config.settings import Settings, StorageSettings
 from objstore.drive_management.startup.control_mirror import FOLDER
 from objstore.drive_management.startup.discovery import discover_directories

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.ring_builder import migrated_metadata_ring, ring_of_nodes
-from objstore.cluster.rings import METADATA_RINGS, read_rings
+from objstore.cluster.stored_rings import METADATA_RINGS, read_rings
 from objstore.metadata.cluster_catalog.bootstrap import FOUNDED, FOUNDERS
 from objstore.node_management.local.catalog import publisher, startup_step
 from objstore.placement import Member, assign

@@ -26,7 +26,7 @@ from objstore.cluster.nodes import (
     list_nodes,
     record_node,
 )
-from objstore.cluster.rings import DATA_RINGS, ring_key
+from objstore.cluster.stored_rings import DATA_RINGS, ring_key
 from objstore.drive_management.directories import DataDirectory
 from objstore.etcd.mirror.messages import Position
 from objstore.etcd.recovery.rebuild import RECOVER, RECOVERY_STATE, LocalEtcd, Recovered, Recovery

@@ -10,7 +10,7 @@ import pytest
 from objstore.cluster.control.keys import EXPELLED, PENDING_KEY
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs
 from objstore.cluster.nodes import DRAINED, GATEWAY, REMOVED, STORAGE, NodeRecord, record_node
-from objstore.cluster.rings import BALANCED_RING, DATA_RINGS, METADATA_RINGS, ring_key
+from objstore.cluster.stored_rings import BALANCED_RING, DATA_RINGS, METADATA_RINGS, ring_key
 from objstore.consensus import Membership
 from objstore.metadata.cluster_catalog.bootstrap import FOUNDED
 from objstore.metadata.replicas.log import LogEnd

@@ -12,7 +12,7 @@ import pytest
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas import local_coordinator, partition, store
 from objstore.metadata.replicas.events import InspectLogs
-from objstore.metadata.replicas.leadership.leader_balance import LeaderBalance
+from objstore.metadata.replicas.leaders_and_voters.leader_balance import LeaderBalance
 from objstore.metadata.replicas.transfer import copy_status, image_sender, image_transfer
 from objstore.metadata.replicas.transfer.image_receiver import LocalReceiver
 from objstore.metadata.replicas.writer import image_installer

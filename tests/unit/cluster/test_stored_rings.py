@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.cluster.rings import DATA_RINGS, InvalidRing, read_rings
+from objstore.cluster.stored_rings import DATA_RINGS, InvalidRing, read_rings
 from objstore.placement import Member, Ring, assign
 from objstore.placement.ring import pack_table
 from objstore.replication.ring_publishing import publish_ring

@@ -8,9 +8,9 @@ import pytest
 
 from objstore.cluster.ring_stripes import STRIPES, assign_striped
 from objstore.metadata.partitioning import CLUSTER_SPREAD, PARTITIONS_COUNT, partitions_of
-from objstore.metadata.replicas.leadership.leader_balance import GAP_MIN, balancing_moves
-from objstore.metadata.replicas.leadership.partition_plan import choose_leader
-from objstore.metadata.replicas.leadership.stripe_balance import stripe_swaps
+from objstore.metadata.replicas.leaders_and_voters.leader_balance import GAP_MIN, balancing_moves
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import choose_leader
+from objstore.metadata.replicas.leaders_and_voters.stripe_balance import stripe_swaps
 from objstore.placement import Member, sort_members, validate, validate_change
 
 BUCKETS = {frozenset(partitions_of(b"%16d" % number, CLUSTER_SPREAD)) for number in range(200)}

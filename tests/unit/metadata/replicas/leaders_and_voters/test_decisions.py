@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from objstore.consensus import Membership
-from objstore.metadata.replicas.leadership.decisions import (
+from objstore.metadata.replicas.leaders_and_voters.decisions import (
     STEPS_MAX,
     ReplicaView,
     missing_leaders,

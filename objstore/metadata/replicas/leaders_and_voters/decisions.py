@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from objstore.consensus import Membership, ReplicaId
-from objstore.metadata.replicas.leadership.partition_plan import choose_leader
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import choose_leader
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import PartitionId
 

@@ -23,7 +23,7 @@ from typing import Final
 
 from objstore.cluster.ring_stripes import STRIPES
 from objstore.consensus import ReplicaId
-from objstore.metadata.replicas.leadership.leader_balance import MOVES_MAX
+from objstore.metadata.replicas.leaders_and_voters.leader_balance import MOVES_MAX
 from objstore.model.drive_roles import is_catalog_drive
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring, count_domains

@@ -8,7 +8,7 @@ import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import NO_REPLICA, Epoch, ReplicaId
-from objstore.metadata.replicas.leadership.leader_assignments import (
+from objstore.metadata.replicas.leaders_and_voters.leader_assignments import (
     LeaderAssignment,
     LeaderAssignments,
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
-from objstore.metadata.replicas.leadership.leader_balance import (
+from objstore.metadata.replicas.leaders_and_voters.leader_balance import (
     EVERY_S,
     FORGIVEN_S,
     GAP_MIN,

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from objstore.consensus import Membership
-from objstore.metadata.replicas.leadership.decisions import ReplicaView, missing_leaders
-from objstore.metadata.replicas.leadership.partition_plan import (
+from objstore.metadata.replicas.leaders_and_voters.decisions import ReplicaView, missing_leaders
+from objstore.metadata.replicas.leaders_and_voters.partition_plan import (
     choose_leader,
     keeps_quorum,
     next_change,
