@@ -94,7 +94,7 @@ class Server:
             await self._stopping.wait()
             for listener in listeners:
                 await listener.drain(0.0)
-        held = scheduler.memory.used_bytes, len(scheduler._waiting)
+        held = scheduler.memory.used_bytes, len(scheduler._waiting_lanes)
         require(held == (0, 0), NO_LEAK, f"reserved bytes and waiting steps: {held}")
 
 
