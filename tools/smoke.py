@@ -42,7 +42,7 @@ SELECTED_TESTS = (
     "http/test_iceberg_catalog.py",
     "http/test_oidc_tokens.py",
     "http/test_web_identity.py",
-    "unit/machine",
+    "unit/operating_system/machine",
     "unit/metadata/sqlite/test_checkpointer.py",
     "unit/model/checksums/test_digests.py",
     "unit/sqlite/test_ballast.py",
