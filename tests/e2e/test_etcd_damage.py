@@ -26,7 +26,10 @@ def cluster():
 def test_the_status_names_two_damaged_members_and_recover_replaces_them(cluster):
     cluster.start_all()
     cluster.client(0, attempts=10).create_bucket(Bucket="box")
+    assert cluster.has_etcd_process(0)
     cluster.kill(*cluster.nodes)
+    # A last commit of etcd would overwrite the damage.
+    wait_until(lambda: not any(map(cluster.has_etcd_process, cluster.nodes)), "etcd to exit")
     for node in (0, 1):
         with next(cluster.directories(node)[0].rglob("snap/db")).open("r+b") as database:
             database.write(b"damaged!" * 2048)

@@ -259,13 +259,22 @@ class MixedCluster:
                 )
 
     def kill(self, *nodes: int) -> None:
-        """End nodes and their etcd members with SIGKILL, all at the same moment."""
+        """End nodes with SIGKILL, all at the same moment. Their etcd members get SIGTERM, and exit shortly afterwards."""
         processes = [self.processes.pop(node) for node in nodes]
         for process in processes:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
         for process in processes:
             process.wait()
+
+    def has_etcd_process(self, node: int) -> bool:
+        """Return whether an etcd runs on the node's directories. That of a killed node can still write to them."""
+        option = os.fsencode(f"--data-dir={self.folder}/node-{node}/")
+        for command_line in Path("/proc").glob("[0-9]*/cmdline"):
+            with suppress(OSError):  # The process has exited.
+                if option in command_line.read_bytes():
+                    return True
+        return False
 
     def restart(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
         """Stop a node, start it with the given code, and wait until it is ready."""
