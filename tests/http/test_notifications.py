@@ -465,13 +465,26 @@ def test_missing_client_library_is_named(run, receiver, monkeypatch):
     run(story)
 
 
-@pytest.mark.parametrize("count", [1, 2])
-def test_listener_gets_the_changes_that_follow_its_request_at_once(run, count):
-    """The first round enables the feed, and the second finds it enabled."""
+@pytest.mark.parametrize(("count", "is_first_slow"), [(1, False), (2, False), (2, True)])
+def test_listener_gets_the_changes_that_follow_its_request_at_once(
+    run, monkeypatch, count, is_first_slow
+):
+    """The first round enables the feed, and the second finds it enabled. A slow listener takes its position after the other."""
     query = (("events", CREATED), ("events", REMOVED))
+    # A busy machine can stall for longer than a write waits for a listener.
+    monkeypatch.setattr("objstore.service.writes.path._HOLD_S", 300.0)
+    log_ends, delays_s = change_feed.log_ends, []
+
+    async def delayed_log_ends(*arguments):
+        await asyncio.sleep(delays_s.pop())
+        return await log_ends(*arguments)
+
+    if is_first_slow:
+        monkeypatch.setattr(change_feed, "log_ends", delayed_log_ends)
 
     async def story(web):
         for _ in range(2):
+            delays_s[:] = [0.0, 0.3]
             await put(web, "/box/earlier")
             await put(web, "/box/deleted")
             received = [[] for _ in range(count)]

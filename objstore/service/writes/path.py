@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final, TypeVar
 
 from msgspec.structs import asdict, replace
@@ -43,7 +43,6 @@ from objstore.model.errors import AccessDenied, QuotaExceeded, check
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import BucketId, ObjectKey
 from objstore.model.objects import BucketRecord
-from objstore.runtime.tasks import wait_for_event
 from objstore.s3.configurations.object_lock import has_object_lock
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
 from objstore.service.ports import Call, Permission
@@ -122,7 +121,7 @@ class WritePath:
         A rename also needs `of_source`, the authorization to delete its source.
         """
         if self._holds and (holds := [e for e, b in self._holds.items() if b == command.bucket_id]):
-            await wait_for_event(holds[-1], _HOLD_S)
+            await _wait_for_listeners(holds)
             if getattr(command, "actor", True) is None:
                 command = replace(command, actor=call.actor(is_logged=True))
         if call.restores is not None and isinstance(command, PutVersion):
@@ -198,3 +197,11 @@ def _require_unreserved(bucket: BucketRecord, command: Command) -> None:
             "This object is the catalog of an Iceberg warehouse. To change or delete it, first run "
             f"`objstore-node warehouse remove {bucket.name}`."
         )
+
+
+async def _wait_for_listeners(holds: list[asyncio.Event]) -> None:
+    """Wait until each of these listeners has taken its position, for at most `_HOLD_S`. They can finish in any order."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_HOLD_S):
+            for released in holds:
+                await released.wait()
