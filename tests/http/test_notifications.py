@@ -518,6 +518,28 @@ def test_listener_gets_the_changes_that_follow_its_request_at_once(
     run(story)
 
 
+def test_stuck_listener_does_not_block_writes(run, monkeypatch):
+    monkeypatch.setattr("objstore.service.writes.path._HOLD_S", 0.05)
+
+    async def story(web):
+        is_stuck = asyncio.Event()
+
+        async def never_return(*_):
+            is_stuck.set()
+            await asyncio.Event().wait()
+
+        monkeypatch.setattr(change_feed, "log_ends", never_return)
+        async with asyncio.TaskGroup() as tasks:
+            listener = tasks.create_task(web.ask("GET", "/box", (("events", CREATED),)))
+            await is_stuck.wait()
+            await put(web, "/box/new")
+            assert (await web.ask("HEAD", "/box/new")).status == 200
+            assert not listener.done()
+            listener.cancel()
+
+    run(story)
+
+
 def test_feed_that_only_the_catalog_has_ends(run, monkeypatch):
     async def unavailable(*_):
         raise DriveUnavailable("the control store does not respond")

@@ -81,6 +81,7 @@ CLIENT_COMMANDS: Final[dict[type[Command], tuple[str, ...]]] = {
 """The caller must have been authorized for an operation with one of these actions, on the command's key."""
 
 _HOLD_S: Final = 2.0
+"""The longest that a write waits for listeners. After that, a stuck listener misses the event instead of blocking the bucket."""
 _PROTECTING: Final = (AbortUpload, SetRetention, SetLegalHold, RewrapKey)
 """The commands that clients may send for a reserved object."""
 
@@ -200,7 +201,10 @@ def _require_unreserved(bucket: BucketRecord, command: Command) -> None:
 
 
 async def _wait_for_listeners(holds: list[asyncio.Event]) -> None:
-    """Wait until each of these listeners has taken its position, for at most `_HOLD_S`. They can finish in any order."""
+    """Wait until each listener has read its starting position in the change log, for at most `_HOLD_S` in total.
+
+    `holds` has one event for each listener. Listeners can finish in any order, so waiting for the latest is not enough.
+    """
     with suppress(TimeoutError):
         async with asyncio.timeout(_HOLD_S):
             for released in holds:

@@ -268,7 +268,7 @@ class MixedCluster:
             process.wait()
 
     def has_etcd_process(self, node: int) -> bool:
-        """Return whether an etcd runs on the node's directories. That of a killed node can still write to them."""
+        """Return whether an etcd process runs on the node's directories. It can still write after its node was killed."""
         option = os.fsencode(f"--data-dir={self.folder}/node-{node}/")
         for command_line in Path("/proc").glob("[0-9]*/cmdline"):
             with suppress(OSError):  # The process has exited.
