@@ -1,6 +1,7 @@
 """The commands of the manual, and the output that it shows for them.
 
-In a `console` block, a command follows a prompt: `$ `, or a host name as in `node1$ `. The lines below it show a part of its output.
+In a `console` block, a command follows a prompt: `$ `, or a host name as in `node1$ `.
+The lines below it show a part of its output.
 """
 
 from __future__ import annotations
