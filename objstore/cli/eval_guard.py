@@ -12,8 +12,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import pairwise
 
-from objstore.operating_system import machine
-
 __all__ = ["prints_for_eval", "run_guarded"]
 
 _FAILURE = (
@@ -37,15 +35,24 @@ def prints_for_eval(arguments: Sequence[str]) -> bool:
 
 def run_guarded(run: Callable[[], None]) -> None:
     """Run the command line. Unless it succeeds, print shell code that invalidates the credentials and fails."""
-    for number in (*machine.STOP_SIGNALS, *machine.HANG_UP_SIGNALS):
-        if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, _end)
+    _guard(
+        signal.SIGTERM, signal.SIGINT
+    )  # Every system has these two, so they need not wait for the slow import.
+    from objstore.operating_system import machine  # noqa: PLC0415 - see the module docstring
+
+    _guard(*machine.STOP_SIGNALS, *machine.HANG_UP_SIGNALS)
     try:
         run()
     except BaseException as error:
         if not isinstance(error, SystemExit) or error.code:
             _print_failure()
         raise
+
+
+def _guard(*signals: int) -> None:
+    for number in signals:
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, _end)
 
 
 def _print_failure() -> None:

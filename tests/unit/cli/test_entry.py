@@ -41,6 +41,14 @@ def test_an_early_signal_ends_the_process_without_a_traceback(number):
     assert end_of("other", int(number)) == -number
 
 
+def test_the_entry_point_imports_little_before_it_handles_signals():
+    """The platform layer alone takes 0.15 s to import. A container would lose a SIGTERM in that time."""
+    program = "import sys, objstore.cli.entry; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60).split()
+    ours = {name for name in loaded if name.startswith("objstore.")}
+    assert ours == {"objstore.cli", "objstore.cli.entry", "objstore.cli.eval_guard"}
+
+
 STREAMS = """
 import os, sys, types
 def load():
