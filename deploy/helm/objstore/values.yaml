@@ -115,7 +115,7 @@ backup:
   # Save one copy of everything. With false, the backup of one node has the shards and the catalog of every drive. A cluster's
   # backup always has one copy.
   oneCopy: true
-  # Buckets to leave out, such as [cache]. This implies oneCopy, and needs an image after 0.5.0.
+  # Buckets to leave out, such as [cache]. This implies oneCopy, and needs an image of 0.6.0 or later.
   excludeBuckets: []
   # A run is stopped after this time, so that one that hangs does not block the next.
   deadlineSeconds: 72000
