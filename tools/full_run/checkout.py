@@ -17,8 +17,12 @@ from pathlib import Path
 from typing import Self
 
 LOCAL = re.compile(r"docs/.*|.*\.md|benchmarks/.*|tests/(.*/)?test_\w+\.py")
-PAGE_READERS = {"documented_cluster": "cluster.md", "tests.conformance.page": "conformance.md"}
-"""Modules that read a page for the tests that import them."""
+PAGE_NAME = re.compile(r"""([\w*-]*\.md)["']""")
+PAGE_READERS = {
+    "documented_cluster": ("cluster.md", "recovery.md", "growing.md"),
+    "tests.conformance.page": ("conformance.md",),
+}
+"""Modules that read pages for the tests that import them."""
 
 
 class CheckoutError(Exception):
@@ -67,8 +71,8 @@ class Checkout:
     def _named_in(self, module: str) -> set[str]:
         """Return the modules whose names occur in a module, and the pages whose names end a string in it."""
         text = (self.root / module).read_text(encoding="utf-8")
-        pages = set(re.findall(r"""([\w*-]*\.md)["']""", text))
-        pages |= {page for reader, page in PAGE_READERS.items() if reader in text}
+        pages = set(PAGE_NAME.findall(text))
+        pages.update(*(read for reader, read in PAGE_READERS.items() if reader in text))
         modules = tuple(f"/{name}.py" for name in re.findall(r"(?<!def )\btest_\w+", text))
         found = {path for path in self.local_files if path.endswith(modules)}
         for pattern in [f"*{page}" for page in pages] + ["benchmarks/*"] * ("benchmarks" in text):

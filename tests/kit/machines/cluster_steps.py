@@ -1,13 +1,15 @@
-"""Maintenance and disasters of a three-node cluster. Each step causes its situation, and then follows docs/cluster.md."""
+"""Maintenance and disasters of a three-node cluster. Each step causes its situation, and then follows the manual."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
+from operator import not_
 from pathlib import Path
 from random import Random
 from time import monotonic
@@ -25,6 +27,9 @@ __all__ = [
     "MULTI_DRIVE_STEPS",
     "STEPS",
     "Workload",
+    "lose_drives",
+    "lose_etcd_while_a_node_is_down",
+    "lose_mirrors",
     "roll_back_etcd",
     "start_and_upgrade",
     "upgrade_etcd",
@@ -33,6 +38,7 @@ __all__ = [
 CONFIG: Final = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=60)
 """A retried call could take effect twice, which a history cannot express."""
 _QUIET_S: Final = 300.0
+_THIRD: Final = 2
 _FOURTH: Final = 3
 _KEPT_SIZES: Final = (100, 40_000, 700_000)
 
@@ -126,8 +132,7 @@ def upgrade_etcd(cluster: DocumentedCluster, load: Workload) -> None:
 def roll_back_etcd(cluster: DocumentedCluster, load: Workload) -> None:
     load.begin("roll back etcd", set())
     cluster.follow("Roll back etcd")
-    wait_until(cluster.are_connected, "the nodes to connect")
-    cluster.follow("etcd is lost")
+    cluster.follow("Rebuild etcd")
 
 
 def add_and_retire(cluster: DocumentedCluster, load: Workload) -> None:
@@ -137,6 +142,13 @@ def add_and_retire(cluster: DocumentedCluster, load: Workload) -> None:
     assert any(cluster.directory(_FOURTH).glob("shards/*/*"))
     cluster.follow("Decommission a node")
     cluster.wipe(_FOURTH)
+
+
+def restart_dead_node(cluster: DocumentedCluster, load: Workload) -> None:
+    load.begin("restart a dead node", {"0", "1"})
+    cluster.kill(2)
+    wait_until(lambda: "\ndown " in cluster.ask("status").stdout, "the node to be missed")
+    cluster.follow("One node is down or lost")
 
 
 def replace(cluster: DocumentedCluster, load: Workload) -> None:
@@ -167,28 +179,55 @@ def roll_back_one_node(cluster: DocumentedCluster, load: Workload) -> None:
             cluster.client(2).put_object(Bucket="scratch", Key=str(number), Body=body)
         load.wait_for_all(_QUIET_S)
         cluster.kill(2)
-    cluster.start(2)
     cluster.follow("A node or etcd was restored from a snapshot")
     assert "node_rolled_back" in cluster.log(2)
 
 
 def lose_etcd(cluster: DocumentedCluster, load: Workload) -> None:
     load.begin("lose etcd in a power failure", set())
-    for number in cluster.nodes:
-        cluster.kill(number)
-        if (member := cluster.directory(number) / "cluster" / "etcd").exists():
-            shutil.rmtree(member)
-    for number in cluster.nodes:
+    cluster.kill(*cluster.nodes)
+    _delete(cluster, cluster.nodes, "cluster/etcd")
+    cluster.follow("Rebuild etcd")
+
+
+def lose_etcd_while_a_node_is_down(cluster: DocumentedCluster, load: Workload) -> None:
+    """The cluster has drive tolerance 2. It waits for the third node, which may have the last change."""
+    load.begin("lose etcd in a power failure, after which one node stays off", set())
+    running = [number for number in cluster.nodes if number != _THIRD]
+    cluster.kill(*cluster.nodes)
+    _delete(cluster, running, "cluster/etcd")
+    for number in running:
         cluster.start(number)
-    wait_until(cluster.are_connected, "the nodes to connect")
-    cluster.follow("etcd is lost")
+    cluster.follow("Let the nodes rebuild etcd")
+
+
+def lose_drives(cluster: DocumentedCluster, load: Workload) -> None:
+    """One drive of each node is replaced, which the erasure code survives and some catalog partitions do not."""
+    load.begin("lose a drive in each node", set())
+    with load.paused():
+        _wait_for_all_copies(cluster)
+        cluster.stop(*cluster.nodes)
+        for number in cluster.nodes:
+            cluster.wipe(number, drives=[-1])
+    cluster.follow("Too many drives are lost")
+
+
+def lose_mirrors(cluster: DocumentedCluster, load: Workload) -> None:
+    load.begin("lose etcd and all mirrors", set())
+    (backups := cluster.folder / "backup").mkdir()
+    saved = cluster.ask("control-store", "save", str(backups / "control.bak"))
+    assert saved.returncode == 0, saved.stderr
+    cluster.kill(*cluster.nodes)
+    _delete(cluster, cluster.nodes, "cluster")
+    cluster.follow("etcd and all mirrors are lost")
+    shutil.rmtree(backups)
 
 
 def lose_two_nodes(cluster: DocumentedCluster, load: Workload) -> None:
     """A write is acknowledged by two nodes, so the load pauses until the third has it too."""
     load.begin("lose two of three nodes", set())
     with load.paused():
-        wait_until(lambda: cluster.ask("check").returncode == 0, "all copies", _QUIET_S)
+        _wait_for_all_copies(cluster)
         for number in (1, 2):
             cluster.kill(number)
             cluster.wipe(number)
@@ -208,6 +247,19 @@ def lose_all_nodes(cluster: DocumentedCluster, load: Workload) -> None:
     shutil.rmtree(cluster.folder / "backup")
 
 
+def _wait_for_all_copies(cluster: DocumentedCluster) -> None:
+    wait_until(lambda: cluster.ask("check").returncode == 0, "all copies", _QUIET_S)
+
+
+def _delete(cluster: DocumentedCluster, nodes: Sequence[int], folder: str) -> None:
+    """Delete a folder from all drives of killed nodes."""
+    for number in nodes:
+        wait_until(partial(cluster.has_etcd_process, number), "etcd to exit", accept=not_)
+        for directory in cluster.directories(number):
+            if (directory / folder).exists():
+                shutil.rmtree(directory / folder)
+
+
 @contextmanager
 def _vm_snapshot(cluster: DocumentedCluster, number: int) -> Iterator[None]:
     """Copy the directory of a running node, and put the copy back after the block, which must stop the node."""
@@ -225,6 +277,7 @@ def _vm_snapshot(cluster: DocumentedCluster, number: int) -> Iterator[None]:
 
 STEPS: Final = (
     add_and_retire,
+    restart_dead_node,
     replace,
     damage_etcd_member,
     roll_back_one_node,
@@ -232,5 +285,5 @@ STEPS: Final = (
     lose_two_nodes,
     lose_all_nodes,
 )
-MULTI_DRIVE_STEPS: Final = (add_and_retire, replace, lose_etcd)
+MULTI_DRIVE_STEPS: Final = (add_and_retire, replace, lose_etcd_while_a_node_is_down)
 """The other steps are written for three copies, or for one directory per node."""

@@ -1,7 +1,10 @@
-"""A cluster that is operated with the commands printed in docs/cluster.md.
+"""A cluster that is operated with the commands printed in docs/cluster.md, docs/recovery.md and docs/growing.md.
 
-Each `console` block is run line by line in bash, on the node that its prompt names. Only addresses and paths are replaced.
-This module stands in for three programs of the host: `systemctl`, `scp` and `apt`.
+Each command of a `console` block runs in bash, on the node that its prompt names. Only addresses and paths are replaced. It must
+print the output that the block shows, and exit with 0 unless it has a comment such as `# exits with 1`. A command with the
+comment `# repeat until ...` runs until it prints that output.
+
+This module stands in for four programs of the host: `systemctl`, `scp`, `chown` and `apt`.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ import sys
 import tomllib
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import groupby, product
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,20 +28,27 @@ from tests.kit.machines.etcd_process import ONE_THREAD, find_etcd
 from tests.kit.machines.fork_server import run_program
 from tests.kit.machines.hosts import Hosts, Loopback
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster
+from tests.kit.manual import Step, blocks, sections, steps
+from tests.kit.waiting import wait_until
 
 __all__ = ["DocumentedCluster", "procedures"]
 
-_MANUAL: Final = Path(__file__).resolve().parents[3] / "docs" / "cluster.md"
+_PAGES: Final = ("cluster.md", "recovery.md", "growing.md")
+_EXIT_CODE: Final = re.compile(r"# exits with (\d)$")
 _COMMAND_S: Final = float(os.environ.get("OBJSTORE_COMMAND_SECONDS", "400"))
 _RELEASE_PROGRAM: Final = (sys.executable, "-Pc", "from objstore.server.entry import main; main()")
 _FOUNDERS: Final = 3
 
 
-def procedures() -> dict[str, list[str]]:
+def procedures() -> dict[str, list[list[Step]]]:
     """Return the `console` blocks of each section that has any."""
-    _, *parts = re.split(r"^##+ (.*)\n", _MANUAL.read_text(), flags=re.MULTILINE)
-    blocks = (re.findall(r"```console\n(.*?)```", text, re.DOTALL) for text in parts[1::2])
-    return {title: found for title, found in zip(parts[::2], blocks, strict=True) if found}
+    found: dict[str, list[list[Step]]] = {}
+    for page in _PAGES:
+        for title, text in sections(page).items():
+            if printed := blocks(text, "console"):
+                assert title not in found, f"two procedures have the title {title}"
+                found[title] = [steps(block) for block in printed]
+    return found
 
 
 class DocumentedCluster(MixedCluster):
@@ -80,9 +91,9 @@ class DocumentedCluster(MixedCluster):
     def directories(self, node: int) -> list[Path]:
         return list(self._directories[node * self._drives : (node + 1) * self._drives])
 
-    def install(self, number: int) -> None:
-        """Write the settings file of the manual, with the address of this node."""
-        (printed,) = re.findall(r"```toml\n(.*?)```", _MANUAL.read_text(), re.DOTALL)
+    def install(self, number: int, *, is_standalone: bool = False) -> None:
+        """Write the settings file of the manual, with the address of this node. A standalone server lacks the cluster's lines."""
+        (printed,) = blocks(sections("cluster.md")["Start a cluster"], "toml")
         settings = printed.replace('address = "10.0.0.1:', f'address = "10.0.0.{number + 1}:')
         lists = {
             "join": [f"10.0.0.{node + 1}" for node in self.nodes],
@@ -90,6 +101,8 @@ class DocumentedCluster(MixedCluster):
         }
         for name, values in lists.items():
             settings = re.sub(rf"(?m)^{name} = .*", f"{name} = {json.dumps(values)}", settings)
+        if is_standalone:
+            settings = re.sub(r"(?m)^(peer_address|join|cluster_secret_file) = .*", "", settings)
         for directory in (self._etc(number), *self.directories(number)):
             directory.mkdir(exist_ok=True)
         (self._etc(number) / "objstore.toml").write_text(self._localize(settings, number))
@@ -128,7 +141,7 @@ class DocumentedCluster(MixedCluster):
         if len(self.nodes) == _FOUNDERS:
             self.follow("Start a cluster")
             return
-        self._execute(0, "(umask 077 && objstore-node cluster secret > /etc/objstore.key)")
+        self._run(0, Step("node1", "objstore-node cluster secret > /etc/objstore.key"))
         for node in self.nodes[1:]:
             shutil.copy2(self.secret, self._etc(node))
         self.start_all()
@@ -143,22 +156,17 @@ class DocumentedCluster(MixedCluster):
         environment = self._environment(next(iter(self.processes)))
         return run_program(["cluster", *words], environment, tuned=self.tuned)
 
-    def are_connected(self) -> bool:
-        """Return whether the first node reaches all members."""
-        output = self.ask("status", "--json").stdout
-        return bool(output) and {node["state"] for node in json.loads(output)["nodes"]} <= {
-            "self",
-            "alive",
-        }
-
     def follow(self, title: str, nodes: Sequence[int] = ()) -> str:
-        """Run the procedure of a section, and return its output. An `each$` block runs on `nodes`, or all, one after another."""
+        """Run the procedure of a section, and return its output.
+
+        The consecutive `each$` commands of a block run on `nodes`, or on all founders, one node after another.
+        """
         output = ""
         for block in procedures()[title]:
-            for each in (nodes or sorted(self.processes)) if block.startswith("each$") else [0]:
-                for prompt, _, command in (line.partition("$ ") for line in block.splitlines()):
-                    number = each if prompt == "each" else int(prompt.removeprefix("node")) - 1
-                    output += self._execute(number, command)
+            for host, group in groupby(block, lambda step: step.host):
+                numbers = (nodes or self.nodes) if host == "each" else [int(host[-1]) - 1]
+                for number, step in product(numbers, group):
+                    output += self._execute(number, step)
         self.covered.add(title)
         return output
 
@@ -173,16 +181,25 @@ class DocumentedCluster(MixedCluster):
             self._localize(command, number),
         ]
         return subprocess.run(
-            words, env=self._environment(number), capture_output=True, text=True, check=False
+            words,
+            env=self._environment(number),
+            stdin=subprocess.DEVNULL,  # On a terminal, an irreversible command would ask.
+            capture_output=True,
+            text=True,
+            check=False,
         )
 
-    def wipe(self, number: int) -> None:
-        """Empty the data directories of a stopped node."""
-        for entry in [entry for one in self.directories(number) for entry in one.iterdir()]:
+    def wipe(self, number: int, drives: Sequence[int] = ()) -> None:
+        """Empty the data directories of a stopped node: those with the indexes in `drives`, or all."""
+        own = self.directories(number)
+        directories = [own[index] for index in drives] or own
+        for entry in [entry for one in directories for entry in one.iterdir()]:
             (shutil.rmtree if entry.is_dir() else Path.unlink)(entry)
 
-    def _execute(self, number: int, command: str) -> str:
-        match command.split():
+    def _execute(self, number: int, step: Step) -> str:
+        match step.command.split():
+            case ["systemctl", "disable", "--now", "etcd"] | ["chown", *_]:
+                pass  # There is no such service here, and all nodes run as the current user.
             case ["systemctl", verb, *flags, "objstore"]:
                 self._systemctl(number, verb, waits=flags != ["--no-block"])
             case ["scp", "-p", source, target]:
@@ -195,17 +212,32 @@ class DocumentedCluster(MixedCluster):
             case ["apt", "install", *_, package] if package.startswith("etcd-server"):
                 self.install_etcd(number)
             case _:
-                done = self.shell(number, command)
-                is_warning = done.returncode == 1 and "MAY BE MISSING" in done.stdout
-                assert done.returncode == 0 or is_warning, self._describe(done)
-                return done.stdout
+                return self._run(number, step)
         return ""
 
+    def _run(self, number: int, step: Step) -> str:
+        """Run a command, compare its exit code and output with the manual, and return its standard output."""
+        shown = Step(step.host, step.command, [self._localize(one, number) for one in step.output])
+        if "# repeat until" in step.command:
+            return wait_until(
+                lambda: self.shell(number, step.command),
+                self.log_tails,
+                accept=lambda done: not shown.missing_from(done.stderr + done.stdout),
+                every_s=1,
+            ).stdout
+        done = self.shell(number, step.command)
+        comment = _EXIT_CODE.search(step.command)
+        assert done.returncode == (int(comment[1]) if comment else 0), self._describe(done)
+        shown.verify(done.stderr + done.stdout)
+        return done.stdout
+
     def _systemctl(self, number: int, verb: str, *, waits: bool) -> None:
-        if verb in {"stop", "restart"}:
+        """Like systemd, do not stop a stopped service, or start a running one."""
+        if verb in {"stop", "restart"} and number in self.processes:
             self.stop(number)
         if verb in {"start", "restart"}:
-            self.start(number)
+            if number not in self.processes:
+                self.start(number)
             if waits:
                 self.wait_ready(number)
 

@@ -11,7 +11,7 @@ import pytest
 from tests.needs import ROOT, require
 from tools.full_run import record
 from tools.full_run.__main__ import main
-from tools.full_run.checkout import LOCAL
+from tools.full_run.checkout import LOCAL, PAGE_NAME, PAGE_READERS
 from tools.full_run.parts import Commands, Tier
 
 COMMIT = "git add . && git -c user.name=test -c user.email=test@example.com commit -q -m change"
@@ -101,6 +101,22 @@ def test_shared_test_code_imports_no_local_file():
     shared = [path for path in paths if not LOCAL.fullmatch(path.as_posix())]
     assert shared
     assert [p for p in shared if imports.search((ROOT / p).read_text(encoding="utf-8"))] == []
+
+
+def test_changed_page_repeats_the_tests_that_read_it_through_the_kit(project):
+    project.shell(f"echo '# documented_cluster' >> tests/test_two.py; {COMMIT}")
+    assert project.run() == (0, "abc")
+    for page in ("cluster.md", "recovery.md"):
+        project.shell(f"echo 7 > docs/{page}; {COMMIT}")
+        assert project.run() == (0, "c")
+
+
+def test_every_page_that_the_kit_reads_is_registered():
+    """Otherwise a change of that page would leave the results of the tests that run it valid."""
+    for module in (ROOT / "tests/kit").rglob("*.py"):
+        named = PAGE_NAME.findall(module.read_text(encoding="utf-8"))
+        pages = {page for page in named if (ROOT / "docs" / page).is_file()}
+        assert pages <= set(PAGE_READERS.get(module.stem, ())), module
 
 
 def test_skips_and_failures_need_a_recorded_decision(project):
