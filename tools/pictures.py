@@ -42,7 +42,7 @@ OF_A_STORE: tuple[Picture, ...] = (
     ("console-object.png", "dark", "#/object/photos/hills.png", "Dolomites", 800),
 )
 OF_A_CLUSTER: tuple[Picture, ...] = (
-    ("console-nodes.png", "dark", "#/cluster", "No data loss", 920),
+    ("console-nodes.png", "dark", "#/cluster", "Without losing data", 920),
 )
 DRIVES = 6
 DATASETS = (

@@ -18,7 +18,7 @@ def work_text(job: OtherJob) -> str:
     """Return the text that follows a job's state in `status` and `job list`."""
     if job.progress:
         return f": {progress_text(job.progress)}"
-    cause = ", blocked by an offline or full drive" if job.is_blocked else ""
+    cause = ", last attempt blocked by an offline or full drive" if job.is_blocked else ""
     return "" if job.left is None else f", {job.left} remaining{cause}"
 
 

@@ -30,10 +30,15 @@ from objstore.storage.slow_drive_rules import DriveReport
 __all__ = ["DriveInventory", "KnownDrive", "lacks_catalog_space"]
 
 _CATALOG_AFTER_S: Final = 60.0
+_FULL: Final = "Its data stays readable, but it takes no new data until it has free space."
 _LIST_IT: Final = "To use it, restart with `serve --catalog-dir DIR`."
+_ADD_A_DRIVE: Final = "Replace it, or add capacity. The rebuild then starts by itself."
 _ONLY_CATALOG: Final = (
     "It has the only copy of the catalog, so requests fail until it is back, and an empty drive cannot replace it. "
     "Mount it again, or if it is lost, restore the store from a backup."
+)
+_NEEDS_UPGRADE: Final = (
+    " Its data can be rebuilt on the other drives only after all nodes are upgraded."
 )
 _MAY_HOLD_ETCD: Final = (
     "It is retired and has no objects left, but it may hold the etcd member of its node. "
@@ -213,7 +218,7 @@ class DriveInventory(Job):
         return is_due and bool(drive.cause) and drive.is_node_up and not self._is_mixed
 
     def next_step(self, drive: KnownDrive) -> str:
-        """Say what happens next to a slow, offline or retired drive, and when."""
+        """Say what happens next to a slow, full, offline or retired drive, and when."""
         remedy = f"Replace it, or run `objstore-node drive retire {drive.drive_id}`."
         if self._is_irreplaceable(drive):
             return _ONLY_CATALOG
@@ -224,7 +229,9 @@ class DriveInventory(Job):
                 remedy = "Check the cable, the switch port and other traffic."
             if drive.twin:
                 return f"It is on the same device as {drive.twin}, so it gets no replicas. Use one directory for each device."
-            return f"Requests avoid it. {remedy}" if drive.report.slow else ""
+            if drive.report.slow:
+                return f"Requests avoid it. {remedy}"
+            return _FULL * drive.is_full
         if drive.role == CATALOG_ROLE:
             return _catalog_step(drive, remedy)
         return self._healing_step(drive, remedy)
@@ -242,17 +249,20 @@ class DriveInventory(Job):
         if drive.is_empty:
             return f"Its data was rebuilt on the other drives. {remedy}"
         if absence.obstacle:
-            return f"It cannot be healed around, because {absence.obstacle}. Replace it, or add capacity."
+            return (
+                f"Its data cannot be rebuilt elsewhere, because {absence.obstacle}. {_ADD_A_DRIVE}"
+            )
         if drive.mark == OUT:
             return "Its data is being rebuilt on the other drives."
         if self._is_mixed or not self._directories.is_replicated:
-            return "Replace it." + " Healing needs an upgrade of all nodes." * self._is_mixed
-        catalog = "are assigned to other drives" if drive.mark else "move within 1 min"
+            return "Replace it." + _NEEDS_UPGRADE * self._is_mixed
         if not self.out_after_s:
-            return f"Its catalog replicas {catalog}. Its shards stay, because drive_out_after_s is 0. {remedy}"
+            return f"Its object data is not rebuilt on the other drives, because drive_out_after_s is 0. {remedy}"
         minutes = max(1, ceil((self.out_after_s - absence.offline_s) / 60))
-        condition = "" if drive.mark else ", if the other drives suffice"
-        return f"Its catalog replicas {catalog}, and its shards are rebuilt elsewhere within {minutes} min{condition}."
+        condition = "" if drive.mark else " and the other drives suffice"
+        return (
+            f"If it stays offline{condition}, the rebuild of its data starts within {minutes} min."
+        )
 
     def _retirement_step(self, drive: KnownDrive) -> str:
         """An etcd member leaves a drive only when its node runs without that drive."""
@@ -312,7 +322,7 @@ def _catalog_step(drive: KnownDrive, remedy: str) -> str:
     if drive.is_empty:
         return f"Its catalog replicas were rebuilt on the other drives. {remedy}"
     if drive.absence is not None and drive.absence.obstacle:
-        return f"It cannot be healed around, because {drive.absence.obstacle}. {remedy}"
+        return f"Its catalog replicas cannot be rebuilt elsewhere, because {drive.absence.obstacle}. {remedy}"
     if drive.mark:
         return f"Its catalog replicas are being rebuilt on the other drives. {remedy}"
-    return f"Its catalog replicas move within 1 min, if the other drives suffice. {remedy}"
+    return f"If it stays offline and the other drives suffice, the rebuild of its catalog replicas starts within 1 min. {remedy}"

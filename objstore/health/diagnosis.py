@@ -230,7 +230,7 @@ async def drive_problems(inventory: DriveInventory) -> list[Problem]:
             name = DRIVE_HEALING if inventory.is_healing(drive) else "drive"
             found.append(Problem(name=name, text=text.rstrip(), nodes=(drive.address,)))
     for address, paths in unreached.items():
-        text = f"the drives of this node are offline: {', '.join(paths)}"
+        text = f"this node is offline or still starting, so its drives count as offline: {', '.join(paths)}"
         found.append(Problem(name="drive", text=text, nodes=(address,)))
     return found
 

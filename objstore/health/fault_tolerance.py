@@ -32,7 +32,7 @@ from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.features import DATA_GOALS, DRIVE_TOLERANCE, TWO_LOSSES
 from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Extent
-from objstore.model.reports.fault_tolerance import FaultTolerance, LossLimit
+from objstore.model.reports.fault_tolerance import COMPONENTS, FaultTolerance, LossLimit
 from objstore.placement import Ring, count_domains, count_nodes
 from objstore.replication.data_rings import DataRings, RingChange, update_ring, wanted_ring
 from objstore.replication.erasure_code_choice import FURTHER_DRIVES, NODES_MIN
@@ -342,9 +342,10 @@ def _level_of(ring: Ring, tolerance: int) -> int:
 
 def _quorum_notes(kept: LossLimit) -> Iterator[str]:
     if kept.count < 0 and "data" not in kept.limited_by:
+        parts = " and ".join(COMPONENTS[name] for name in kept.limited_by)
         yield (
-            f"`no data loss` fails because too few replicas of {' and '.join(kept.limited_by)} are online to prove that they "
-            "have the latest changes. The cause is not object data."
+            f"Enough of the object data is online. The risk is in {parts}: "
+            "the replicas that are online may lack the latest changes."
         )
 
 

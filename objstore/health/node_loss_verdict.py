@@ -136,10 +136,10 @@ def _cause(safety: Redundancy) -> str:
     if safety.etcd_missing:
         missing = f"etcd is not running on {' and '.join(safety.etcd_missing)}"
         if safety.control_error:  # No node can join or be removed now.
-            return f"{missing}, and it accepts no writes. The warnings of `objstore-node cluster status` say what it needs."
+            return f"{missing}, so it accepts no writes, and no node can take over from one that fails."
         return (
-            f"{missing}, and one more loss would end its quorum. A running node joins etcd by itself, or logs why it cannot. "
-            "Start a stopped node, or if it is lost, run `objstore-node cluster remove NODE`."
+            f"{missing}, and would lose its majority with one more node. Start that node, or if it is permanently lost, "
+            "replace it or run `objstore-node cluster remove NODE`. A running node rejoins etcd by itself, or logs why it cannot."
         )
     if safety.control_error:
         return f"failover needs etcd, which accepts no writes: {safety.control_error}"
@@ -157,11 +157,11 @@ def _data_cause(safety: Redundancy) -> str:
         return "some data may depend on one node until the rebalance and the repairs have finished."
     if min(safety.catalogue, safety.data) < 1:
         effects = {
-            f"only {int(100 * safety.catalogue)}% of the catalog would stay available": safety.catalogue,
+            f"requests for up to {100 - int(100 * safety.catalogue)}% of the keys could fail": safety.catalogue,
             "some object data could become unreadable": safety.data,
         }
         return (
-            f"{', and '.join(effect for effect, share in effects.items() if share < 1)}. If that does not change, a node, "
-            "drive or link is down, or a drive is full: `objstore-node status` identifies it."
+            f"{', and '.join(effect for effect, share in effects.items() if share < 1)}. If this lasts, "
+            "`objstore-node status` shows which node, drive or network link is down, or which drive is full."
         )
     return ""

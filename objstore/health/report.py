@@ -16,23 +16,23 @@ from objstore.health.diagnosis import LINKS, UNRECOVERABLE, Problem, Severity, a
 from objstore.health.node_loss_verdict import Redundancy, line_of
 from objstore.jobs.heal_progress import HealingStatus
 from objstore.model.plural import counted
-from objstore.model.reports.fault_tolerance import FaultTolerance
+from objstore.model.reports.fault_tolerance import COMPONENTS, FaultTolerance
 from objstore.rpc.method import Method
 
-__all__ = ["HEALTH", "Health", "HealthChecks", "HealthReport", "conclude"]
+__all__ = ["HEALTH", "Health", "HealthChecks", "HealthReport", "conclude", "offline_nodes"]
 
 T = TypeVar("T")
 Health: TypeAlias = Literal["healthy", "healing", "unknown", "degraded", "failing"]
 _Check: TypeAlias = Callable[[], Awaitable[T]]
 
 _FAILING: Final = {
-    "data": "too many drives or nodes are offline, so acknowledged writes may be missing",
-    "reads": "some objects cannot be read or listed",
-    "writes": "some writes fail",
+    "data": "acknowledged writes may be missing, because too few drives or nodes are online for {}",
+    "reads": "some objects cannot be read or listed, because too few drives or nodes are online for {}",
+    "writes": "some writes fail, because too few drives or nodes accept writes for {}",
 }
-"""The problem for each guarantee of the fault tolerance report, if it does not hold now."""
+"""The problem for each guarantee of the fault tolerance report, if it does not hold now. It ends with the affected components."""
 _OFFLINE_OR_FULL: Final = (
-    "too many drives are full or offline to confirm that all acknowledged writes are present"
+    "too many drives are full or offline to confirm that all acknowledged writes are present in {}"
 )
 
 
@@ -143,7 +143,7 @@ def conclude(report: HealthReport) -> HealthReport:
     problems = list(_problems(report))
     severities = {one.severity for one in problems}
     blocked = {node for one in problems if one.is_blocking for node in one.nodes or ("",)}
-    blocked.update(_offline(report))
+    blocked.update(offline_nodes(report))
     health: Health
     if severities & {"loss", "outage"} or len(blocked) >= max(1, len(report.nodes)):
         health = "failing"
@@ -157,12 +157,12 @@ def conclude(report: HealthReport) -> HealthReport:
     return msgspec.structs.replace(report, health=health, problems=problems)
 
 
-def _offline(report: HealthReport) -> list[str]:
+def offline_nodes(report: HealthReport) -> list[str]:
     return [view.address for view in report.nodes if view.state not in {"self", "alive"}]
 
 
 def _problems(report: HealthReport) -> Iterator[Problem]:
-    if offline := _offline(report):
+    if offline := offline_nodes(report):
         yield Problem(name="nodes", text=f"no response from {', '.join(offline)}")
     # A node that is offline, starting or stopping is reported once, and not again for each check that it lacks.
     absent = {*offline, *(at for one in report.problems if one.name == "state" for at in one.nodes)}
@@ -185,4 +185,5 @@ def _problems(report: HealthReport) -> Iterator[Problem]:
         texts = _FAILING | ({"data": _OFFLINE_OR_FULL} if report.problem("space") else {})
         for (name, text), limits in zip(texts.items(), guarantees, strict=True):
             if (limit := limits.drives).count < 0:
-                yield Problem(name=name, text=f"{text} ({', '.join(limit.limited_by)})")
+                parts = ", ".join(COMPONENTS.get(one, one) for one in limit.limited_by)
+                yield Problem(name=name, text=text.format(parts))

@@ -30,11 +30,11 @@ REPLACE_STEP: Final = (
 )
 NO_MAJORITY_STEP: Final = (
     f"{_MOUNT} The drives that were found lack a majority of the catalog's replicas, so empty drives cannot replace the "
-    "others. If those are lost for good, restore a backup, or salvage the rest with `backup --without-majority`."
+    "others. If those are permanently lost, restore a backup, or salvage the rest with `backup --without-majority`."
 )
 NO_CATALOG_STEP: Final = (
     f"{_MOUNT} The drives that were found have no replica of some or all of the catalog, so empty drives cannot replace "
-    "the others. If those are lost for good, restore an earlier backup."
+    "the others. If those are permanently lost, restore an earlier backup."
 )
 IN_WINDOW: Final = " (kept by the restore window)"
 _KEEPERS: Final = {RETIRED: IN_WINDOW, KEPT: " (kept by a snapshot)"}

@@ -43,7 +43,7 @@ def store_notices(
 def _redundancy_notices(backend: Backend, protection: Protection) -> Iterator[str]:
     yield f"Durability    {backend.describe_durability()}"
     if len(backend.rings.current.members) > 1:
-        yield f"Lost drives   {protection.text()} (at full redundancy)"
+        yield f"Redundancy    {protection.text()} (at full redundancy)"
     if text := protection.catalog_text():
         yield f"Catalog       {text}"
 

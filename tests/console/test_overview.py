@@ -120,13 +120,14 @@ def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
     }
     activity = {"jobs": [job], "other_jobs": [], "silent": []}
     page.route("**/api/v1/activity", lambda route: route.fulfill(json=activity))
-    report = {"health": "healing", "problems": []}
+    report = {"health": "healing", "problems": [], "nodes": [], "fault_tolerance": None}
     page.route("**/api/v1/health?*", lambda route: route.fulfill(json=report))
     for place, landmark in (("cluster", "find-key"), ("overview", "overview.connection")):
         go(place).get_by_role("heading", name=text(landmark)).wait_for()
         page.get_by_text(text("job.progress", percent=40, size="3 GiB")).wait_for()
         assert page.get_by_role("progressbar", name="Drive rebuild").get_attribute("value") == "40"
     page.locator(".figure", has_text="Healing").wait_for()
+    page.get_by_text(text("summary.step.healing")).wait_for()
     job |= {"name": "move", "parts": [{"is_paused": True}]}
     problem = {"name": "unknown", "text": "the drives could not be checked", "nodes": []}
     report |= {"health": "unknown", "problems": [problem], "backup": {"finished": 10**12}}
@@ -158,6 +159,8 @@ def test_overview_shows_capacity_alerts_and_axes(go, page, console, s3, bucket):
     history = {"step_s": 60, "since": POINTS[0]["at"], "points": POINTS, "node": ""}
     page.route("**/api/v1/metrics?*", lambda route: route.fulfill(json=history))
     go("overview").get_by_text("1 of 1 drive online.").wait_for()
+    page.get_by_text("Reads and writes work.").wait_for()
+    page.get_by_text("If 1 drive fails, data can be lost.").wait_for()
     page.get_by_role("link", name="public:").wait_for()
     page.get_by_role("link", name="3 requests failed with a server error").wait_for()
     page.get_by_text(text("space.available.about")).wait_for()

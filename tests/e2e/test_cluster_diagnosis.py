@@ -64,7 +64,7 @@ def test_the_commands_show_what_a_lost_node_hides_and_blocks():
             accept=lambda found: all(found[f"minio_cluster_{name}"] == 1 for name in names),
         )
 
-        blocked = "repair             waiting  1 remaining, blocked by an offline or full drive"
+        blocked = "repair             waiting  1 remaining, last attempt blocked by an offline or full drive"
         wait_until(lambda: blocked in run("job list").stdout, "the blocked repair")
         assert f"Client load on {cluster.peer_address(0)}: " in run("job list").stdout
         cluster.start(2)

@@ -173,7 +173,7 @@ def test_shards_stay_without_room_or_with_a_delay_of_zero(folder):
         assert "too little free space" in store.command("drive", "retire", path).stderr
         store.delay = "0"
         store.restart(0)
-        store.wait_for("Its shards stay", path)
+        store.wait_for("Its object data is not rebuilt", path)
         assert store.drive(path)["mark"] == "catalog"
 
 

@@ -106,7 +106,8 @@ def has_begun_to_exit(pid):
 
 def accepts_etcd_writes(report):
     """If the hung drive had etcd's leader, etcd accepts no writes until it has elected another one."""
-    return all(problem["text"] != "some writes fail (etcd)" for problem in report["problems"])
+    texts = (problem["text"] for problem in report["problems"] if problem["name"] == "writes")
+    return not any(text.endswith(" for etcd (bucket and user records)") for text in texts)
 
 
 def live_through_hangs(cluster, mount, directories):

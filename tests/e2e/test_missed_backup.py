@@ -95,12 +95,14 @@ def test_status_shows_what_was_left_out_and_a_later_failure(tmp_path):
         record("complete", 1_799_114_400_000, excluded_buckets=("cache", "logs"))
         record("incomplete", 1_799_200_800_000, problems=("box/\x1b[2J\udcff is lost",) * 12)
         done = run_status(server)
-        assert done.stdout.splitlines()[-15:] == [
+        assert done.stdout.splitlines()[-17:] == [
             "Last backup: 2027-01-05 02:00:00 UTC",
             "  Buckets left out: cache, logs",
             "The backup of 2027-01-06 02:00:00 UTC is incomplete:",
             *["  box/\\x1b[2J\\udcff is lost"] * 10,
             "  and 2 more",
+            "Requests: Reads and writes work.",
+            "Redundancy: If 1 drive fails, data can be lost.",
             "Health: healthy",
         ]
         metrics = http_get(f"{server.endpoint_url}/_/metrics").decode()

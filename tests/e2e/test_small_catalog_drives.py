@@ -181,7 +181,7 @@ def test_two_directories_survive_the_loss_of_their_drive_and_return_to_one_catal
             ssd.rename(store.folder / "pulled")
             wait_until(lambda: not store.drive(ssd)["is_up"], store.log_tails)
             goes_on()
-            store.wait_for(ssd, "cannot be healed around")
+            store.wait_for(ssd, "cannot be rebuilt elsewhere")
             assert f"falls from 3 copies to one, in {first}" in give_up(store, ssd)
             goes_on()
         store.restart_with(0)

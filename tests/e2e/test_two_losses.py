@@ -134,7 +134,7 @@ def test_five_drives_lose_two(pattern):
         assert "rewrites existing objects" in server.tolerance("2").stdout
         server.wait_for_limits("drives", (2, 2, 2))
         words = " ".join(server.tolerance().stdout.split())
-        assert "no data loss 2 (catalog, control store, data)" in words
+        assert "without losing data 2 (catalog, control store, data)" in words
         server.kill(0)
         for directory in server.directories(0)[:2]:
             shutil.rmtree(directory)

@@ -63,7 +63,7 @@ _NO_MAJORITY: Final = (
     "no majority of the catalog's replicas is up to date: "
     "too many directories are missing, or one is being rebuilt"
 )
-IF_LOST: Final = "If the missing drives are lost for good, add --without-majority"
+IF_LOST: Final = "If the missing drives are permanently lost, add --without-majority"
 _LIST_ALL: Final = (
     "mount and list all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`. "
     f"{IF_LOST}"

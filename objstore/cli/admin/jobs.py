@@ -117,9 +117,10 @@ async def resume_jobs(client: api.Client, kinds: tuple[str, ...], *, is_json: bo
         "Resumed jobs can delete objects, and send changes to the targets of the original store."
     )
     response = await client.api("POST", "resume", {"kinds": _KINDS if "all" in kinds else kinds})
-    paused = ", ".join(response["paused"])
-    line = f"Still paused: {paused}" if paused else "No jobs are paused."
-    echo_response(response, [line], is_json=is_json)
+    running = ", ".join(kind for kind in _KINDS if kind not in response["paused"])
+    lines = [f"Running now: {running}"]
+    lines += [f"Still paused: {', '.join(response['paused'])}"] if response["paused"] else []
+    echo_response(response, lines, is_json=is_json)
 
 
 resume: Final = hidden_alias(resume_jobs, "resume")

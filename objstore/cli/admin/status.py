@@ -31,6 +31,8 @@ _SIZES: Final = ("logical_bytes", "physical_bytes", "is_physical_partial", "brea
     click.Group(),
     "status",
     "Show the health of the store: drives, problems, background jobs, size and fault tolerance.\n\n"
+    "The last lines say which requests work, what one more failure would cost, and what to do. `tolerance` has the details "
+    "of the fault tolerance.\n\n"
     "It needs the permission objstore:GetCluster, and objstore:GetActivity to list the jobs.\n\n"
     "Exit code: 0 healthy; 1 there is a problem, a check could not be made, or the store is stopped; "
     "2 the store cannot be reached.",
@@ -38,6 +40,8 @@ _SIZES: Final = ("logical_bytes", "physical_bytes", "is_physical_partial", "brea
     reads=True,
 )
 async def status(client: api.Client, *, is_json: bool) -> int:
+    from objstore.health.summary import summary_lines  # noqa: PLC0415 - keeps --help fast
+
     # In this order, the problems include the losses of every rebuild that is shown as finished.
     activity = await api.optional(client, api.Activity, "activity", "Jobs are not listed")
     cluster = await api.get(client, api.Cluster, "cluster")
@@ -47,8 +51,8 @@ async def status(client: api.Client, *, is_json: bool) -> int:
         _status_lines(cluster, report, activity),
         space_lines(space),
         *(one.lines() for one in (policies.policy_warnings if policies else ())),
-        report.fault_tolerance.lines() if report.fault_tolerance else (),
         report.backup.lines() if report.backup else (),
+        summary_lines(report),
         [f"Health: {report.health}"],
     )
     document = api.raw(cluster) | (api.raw(activity) if activity else {})

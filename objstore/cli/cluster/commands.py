@@ -73,7 +73,8 @@ def _print_result(result: object, lines: Iterable[str], *, is_json: bool) -> Non
 
 cluster: Final = command_group(
     "cluster",
-    "Manage a cluster of several nodes.\n\ndocs/cluster.md explains how to start a cluster, change it and recover it.",
+    "Manage a cluster of several nodes.\n\ndocs/cluster.md explains how to start and change a cluster, "
+    "and docs/recovery.md how to recover one.",
     "cluster secret > cluster.key  # then, on each node:",
     "serve /mnt/a /mnt/b --address 0.0.0.0:9000 \\\n"
     "      --peer-address 10.0.0.1:9002 --join 10.0.0.1,10.0.0.2,10.0.0.3 \\\n"
@@ -110,8 +111,9 @@ def secret(*, is_json: bool) -> None:
     "environment or the settings file, it needs the cluster secret, and also works while the node is starting. With --url or "
     "--profile, it needs only keys with the permission objstore:GetCluster.\n\n"
     "Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked "
-    "rebalance, and policies that are not fully enforced. A second table shows how many nodes, drives and zones can be lost. "
-    "The last line says whether the cluster survives the loss of any one node, or of any two.\n\n"
+    "rebalance, and policies that are not fully enforced. A summary then says which requests work, what one more "
+    "failure would cost, and what to do. The last line says whether the cluster survives the loss of any one node, "
+    "or of any two.\n\n"
     "Exit code: 0 all nodes respond and are ready, even if there are warnings; 1 some are not, reads or writes fail, or a "
     "check could not be made; 2 the node cannot be reached.",
     "cluster status --config /etc/objstore/objstore.toml",

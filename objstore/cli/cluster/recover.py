@@ -101,11 +101,16 @@ def plan_lines(plan: RecoveryReport) -> Iterator[str]:
     else:
         yield "Recovery plan:"
     if plan.rebuilds_etcd:
-        yield f"  Rebuild etcd from the {counted(plan.items, 'record')} in the mirror on {plan.source}."
+        records = counted(plan.items, "record")
+        yield f"  Rebuild etcd, which stores buckets, users and keys, from the copy on {plan.source} ({records})."
     if plan.lost_nodes:
-        yield f"  Remove {', '.join(plan.lost_nodes)}. A removed node can return only with new directories. Keep its old ones."
+        yield (
+            f"  Remove {', '.join(plan.lost_nodes)}. "
+            "A removed node can return only with new, empty directories. Keep its old directories."
+        )
     if plan.forced_partitions:
-        yield f"  Recover {counted(plan.forced_partitions, 'metadata partition')} from the most advanced surviving replica."
+        partitions = counted(plan.forced_partitions, "metadata partition")
+        yield f"  Recover {partitions} of the catalog from the most up-to-date surviving replicas."
     for copy in plan.copies:
         yield f"  Use the catalog in {copy}, which is not in service but has the latest writes that survive."
     if plan.empty_partitions:
@@ -123,8 +128,8 @@ def _loss_lines(report: RecoveryReport) -> Iterator[str]:
         )
     if report.may_lack_writes:
         yield (
-            "MAY BE MISSING: writes and deletes that only the lost replicas received. These are the last ones before the loss, "
-            "or all since a survivor went offline."
+            "MAY BE MISSING: writes and deletes that only the lost replicas received. Usually these are only the last ones "
+            "before the loss. If a surviving replica was offline before, they are all those since then."
         )
     if report.shard_loss is not None:
         yield from _shard_lines(report.shard_loss)

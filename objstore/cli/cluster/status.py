@@ -27,6 +27,7 @@ from objstore.health.diagnosis import PROBLEMS, Problem, attempt
 from objstore.health.fault_tolerance import FAULT_TOLERANCE
 from objstore.health.node_loss_verdict import SAFETY
 from objstore.health.report import HEALTH, HealthChecks, HealthReport
+from objstore.health.summary import summary_lines
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import Client
@@ -79,9 +80,8 @@ class ClusterStatus(HealthReport, frozen=True, kw_only=True):
             if progress is not None:
                 yield f"{job}: {progress_text(progress)}"
         yield from self.backup.lines() if self.backup else ()
+        yield from summary_lines(self)
         yield f"Health: {self.health}"
-        if self.fault_tolerance is not None:
-            yield from self.fault_tolerance.lines()
         if self.nodes or self.safety:  # Only a cluster has these.
             yield self.node_loss_verdict()
 
@@ -138,7 +138,10 @@ def print_status(status: ClusterStatus, *, is_json: bool, is_strict: bool) -> in
     for line in [] if is_json else status.lines():
         echo(with_store(line))
     if status.is_ready() and not (is_strict or is_json or status.is_healthy()):
-        echo("The nodes serve requests. Only --strict exits with 1 for these problems.", err=True)
+        echo(
+            "The exit code is 0, because all nodes serve requests. With --strict, these problems make it 1.",
+            err=True,
+        )
     return 0 if (status.is_healthy() if is_strict else status.is_ready()) else 1
 
 

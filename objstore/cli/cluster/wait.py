@@ -1,7 +1,7 @@
 """`objstore-node cluster wait`: polls a node until the cluster is ready, balanced and fault tolerant.
 
 An operator runs it between the steps of a procedure, such as a rolling upgrade, to learn when the next step is safe.
-It waits until an offline drive has been healed around, if that is going to happen.
+It waits until the data of an offline drive has been rebuilt on the other drives, if that is going to happen.
 It does not wait for the repair queue, whose entries can be blocked indefinitely, for example by a full drive.
 """
 

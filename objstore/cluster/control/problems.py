@@ -63,7 +63,7 @@ NO_MAJORITY: Final = (
 )
 LATE_MAJORITY: Final = (
     ". It is connected to a majority, which does not respond in time: check the CPU load of the nodes, and whether one is "
-    "paused, loses packets or has hung drives"
+    "still starting, is paused, loses packets or has hung drives"
 )
 """One of these two follows `NO_LEASE` in the log and in the readiness check."""
 

@@ -122,7 +122,10 @@ function translated(sentence) {
   for (const key of Object.keys(texts).filter((one) => one.startsWith(SAID))) {
     const pattern = key.slice(SAID.length).replace(/[.*+?^$()|[\]\\]/g, "\\$&");
     const found = plain.match(new RegExp(`^${pattern.replace(/\{(\w+)\}/g, "(?<$1>.+)")}$`, "s"));
-    if (found) return t(/** @type {TextKey} */ (key), found.groups) + detail;
+    if (!found) continue;
+    // A sentence can contain another message, or a list of them.
+    const values = Object.entries(found.groups ?? {}).map(([name, text]) => [name, text.split(", ").map(translated).join(", ")]);
+    return t(/** @type {TextKey} */ (key), Object.fromEntries(values)) + detail;
   }
   return sentence;
 }

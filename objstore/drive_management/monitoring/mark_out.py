@@ -1,4 +1,4 @@
-"""Healing around drives: marks a drive that stays offline while its node is up, and retires drives for the operator.
+"""Drive mark-out: marks a drive that stays offline while its node is up, and retires drives for the operator.
 
 The marks (`objstore.cluster.drive_marks`) only change the rings. The coordinator then moves the catalog replicas, and the
 rebalancer the shards. A drive is marked out only if the others can hold the current scheme and have room for its shards.

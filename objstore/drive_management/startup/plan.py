@@ -540,7 +540,7 @@ def _require_majorities(
         "too few of the store's directories are available: the latest writes could be missing",
         *causes,
         next_step="mount and list the missing directories; each catalog partition needs a majority of its replicas. "
-        "If their drives are lost for good, salvage the others with `backup --without-majority`, and restore that backup",
+        "If their drives are permanently lost, salvage the others with `backup --without-majority`, and restore that backup",
     )
 
 

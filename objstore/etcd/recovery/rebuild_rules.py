@@ -388,9 +388,10 @@ def _require_silent_nodes_named(
         )
     not_given_up = sorted(address for address in silent if not is_given_up(address))
     if not_given_up:
+        remedy = "Start it, or if it is" if len(not_given_up) == 1 else "Start them, or if they are"
         raise InvalidArgument(
-            f"no response from {_listed(not_given_up)}, which may have changes that the other nodes lack. Start it, "
-            f"or if it is permanently lost, add {' '.join(f'--without {address}' for address in not_given_up)}"
+            f"no response from {_listed(not_given_up)}, which may have changes that the other nodes lack. {remedy} "
+            f"permanently lost, add {' '.join(f'--without {address}' for address in not_given_up)}"
         )
 
 

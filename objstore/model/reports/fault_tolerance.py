@@ -7,17 +7,25 @@ from typing import Final
 
 import msgspec
 
-__all__ = ["FaultTolerance", "LossLimit", "LossLimits"]
+__all__ = ["COMPONENTS", "FaultTolerance", "LossLimit", "LossLimits"]
 
 _COLUMNS: Final = {
-    "nodes": ("NODES", "FAILING"),
-    "drives": ("DRIVES", "FAILING"),
-    "data_drives": ("DATA DRIVES ALONE", "FAILING"),
-    "catalog_drives": ("CATALOG DRIVES ALONE", "FAILING"),
-    "zones": ("ZONES", "FAILING"),
+    "nodes": ("NODES", "EXCEEDED"),
+    "drives": ("DRIVES", "EXCEEDED"),
+    "data_drives": ("DATA DRIVES ALONE", "EXCEEDED"),
+    "catalog_drives": ("CATALOG DRIVES ALONE", "EXCEEDED"),
+    "zones": ("ZONES", "EXCEEDED"),
     "drives_after_node": ("DRIVES AFTER A NODE", "-"),
 }
 """The heading of each limit, and its text for -1."""
+COMPONENTS: Final = {
+    "catalog": "the catalog (object metadata)",
+    "control store": "the control store (bucket and user records)",
+    "coordinator": "the coordinator (failover)",
+    "data": "object data",
+    "etcd": "etcd (bucket and user records)",
+}
+"""The words for each value of `limited_by`."""
 
 
 class LossLimit(msgspec.Struct, frozen=True):
@@ -77,12 +85,13 @@ class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):
     """2 if the store is laid out to keep working without any two drives."""
 
     def lines(self) -> Iterator[str]:
-        older = {"no loss of older writes": self.older_writes} if self.older_writes else {}
+        """Yield the table that the command `tolerance` prints, with its legend."""
+        older = {"without losing older writes": self.older_writes} if self.older_writes else {}
         guarantees = {
-            "no data loss": self.no_data_loss,
+            "without losing data": self.no_data_loss,
             **older,
-            "reads": self.reads,
-            "writes": self.writes,
+            "with all reads working": self.reads,
+            "with all writes working": self.writes,
         }
         kinds = [kind for kind in _COLUMNS if getattr(self.reads, kind)]
         rows = [["", *(_COLUMNS[kind][0] for kind in kinds)]]
@@ -91,7 +100,15 @@ class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         bound = " at least" if self.is_lower_bound else ""
         goal = "" if self.data in {None, "two-nodes"} else f", data {self.data}"
-        yield f"Tolerance {self.tolerance}{goal}. Losses that are{bound} survived now, and the components that limit them:"
+        yield f"Tolerance {self.tolerance}{goal}. The store survives{bound} this many more failures:"
         for row in rows:
             yield "  " + "  ".join(map(str.ljust, row, widths)).rstrip()
+        limits = [getattr(of, kind) for of in guarantees.values() for kind in kinds]
+        names = sorted({name for limit in limits for name in limit.limited_by})
+        parts = ", ".join(COMPONENTS.get(name, name) for name in names)
+        yield f"The parentheses name the parts that one further failure can affect: {parts}."
+        if older:
+            yield "Older writes finished at least 1 minute before the failure, and so have reached all their drives."
+        if any(cell.startswith("EXCEEDED") for row in rows for cell in row):
+            yield "EXCEEDED means that too many drives or nodes are offline or full already."
         yield from self.notes

@@ -93,5 +93,5 @@ def _intolerance(status: HealthReport, safety: Redundancy) -> str:
     if not safety.is_whole:
         return line_of(safety)
     if status.fault_tolerance is not None and not status.fault_tolerance.is_reached:
-        return "the cluster does not survive two losses yet; `objstore-node cluster status` shows what limits it"
+        return "the cluster does not survive two losses yet; `objstore-node tolerance` shows what limits it"
     return ""

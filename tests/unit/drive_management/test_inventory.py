@@ -45,9 +45,14 @@ def test_an_empty_drive_can_be_pulled_only_if_it_holds_no_etcd_member(
 @pytest.mark.parametrize(
     ("cause", "mark", "absence", "step"),
     [
-        ("failed", "", None, "move within 1 min, if the other drives suffice. Replace it"),
+        ("failed", "", None, "its catalog replicas starts within 1 min. Replace it"),
         ("failed", OUT, Absence(), "are being rebuilt on the other drives"),
-        ("failed", OUT, Absence(obstacle="too few"), "cannot be healed around, because too few"),
+        (
+            "failed",
+            OUT,
+            Absence(obstacle="too few"),
+            "cannot be rebuilt elsewhere, because too few",
+        ),
         (UNLISTED, OUT, Absence(is_empty=True), "were rebuilt on the other drives. To use it"),
     ],
 )

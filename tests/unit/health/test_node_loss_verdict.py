@@ -157,7 +157,7 @@ def test_the_catalog_needs_three_connected_nodes_and_a_coordinator(play, fault):
         else:
             cluster.electorate.append("n3")
         line, cost = await cluster.verdict()
-        assert ("only 0% of the catalog" in line, cost) == (True, "pause")
+        assert ("up to 100% of the keys" in line, cost) == (True, "pause")
 
     play(scenario, 3)
 
@@ -216,7 +216,7 @@ def test_a_catalog_without_a_majority_is_not_reported_as_lost_data(play):
 
 def test_a_little_less_than_all_is_not_all():
     """An operator switches a machine off because of this line."""
-    assert "99% of the catalog" in line_of(Redundancy(catalogue=0.999, data=1))
+    assert "up to 1% of the keys" in line_of(Redundancy(catalogue=0.999, data=1))
     assert line_of(Redundancy(catalogue=1, data=1)) == ANY_ONE
 
 
@@ -277,8 +277,9 @@ def test_coded_data_survives_a_node_and_then_a_drive(play, nodes_count):
         await cluster.add_drives(3, "node+drive")
         assert await cluster.verdict() == (ANY_ONE, "nothing")
         report = await cluster.tolerance.report()
-        heading, columns, kept, _, reads, _, note, remedy = report.lines()
-        assert heading.startswith("Tolerance 1, data node+drive. Losses that are survived now")
+        heading, columns, kept, _, reads, _, parts, _, note, remedy = report.lines()
+        assert heading.startswith("Tolerance 1, data node+drive. The store survives this many more")
+        assert "the catalog (object metadata)" in parts
         assert columns.endswith("DRIVES AFTER A NODE")
         assert (kept.endswith("  1 (catalog, data)"), reads.endswith("  0 (catalog)")) == (
             True,

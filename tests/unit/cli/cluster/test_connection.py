@@ -169,7 +169,7 @@ def test_wait_command_prints_what_it_is_waiting_for_until_the_cluster_is_healthy
     assert "repair" in note, "this node cannot report its repair queue"
     assert "b:1" in offline
     assert "rebalance" in rebalance
-    assert "0% of the catalog" in redundancy
+    assert "100% of the keys could fail" in redundancy
 
 
 def responding(responses):

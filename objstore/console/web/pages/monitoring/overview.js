@@ -41,6 +41,7 @@ import {
 import { RequestsChart, TrafficChart } from "./charts.js";
 import { schemeWords } from "../store/drive_cells.js";
 import { contentsOf, Space } from "./space_usage.js";
+import { Summary } from "./summary.js";
 
 /** @typedef {import("../../preact.js").ComponentChildren} Children */
 /** @template T @typedef {import("../../state/loading.js").Loaded<T>} Loaded */
@@ -120,7 +121,7 @@ export function Page() {
       { class: "tiles" },
       isOperator
         ? [
-            tile("overview.health", health, (data) => h(Health, { ...data, cluster: cluster.data })),
+            tile("overview.health", health, (data) => h(Health, { report: data, cluster: cluster.data })),
             tile("overview.stored", capacity, (data) => h(Stored, data)),
             tile("space.available", capacity, (data) => h(Capacity, data)),
           ]
@@ -150,12 +151,14 @@ const tile = (title, loaded, draw) =>
     showLoaded(loaded, (data) => data && draw(data)),
   );
 
-/** @param {Api.HealthReport & {cluster?: Api.Cluster | null}} props */
-function Health({ health, backup, cluster }) {
+/** @param {{report: Api.HealthReport, cluster?: Api.Cluster | null}} props */
+function Health({ report, cluster }) {
+  const { health, backup } = report;
   const [all, count] = [cluster?.drives.length ?? 0, cluster?.drives.filter((drive) => !drive.is_up).length];
   return [
     h("p", { class: `figure ${HEALTH_KINDS[health]}` }, t(health === "healing" ? health : `overview.${health}`)),
     cluster && h("p", null, count ? t("drives.away", { count, all }) : t("drives.all", { count: all })),
+    h(Summary, { report }),
     cluster && h("p", { class: "quiet" }, schemeWords(cluster.scheme)),
     backup && h("p", { class: "quiet" }, h("a", { href: href("backups") }, lastBackup(backup))),
   ];

@@ -12,6 +12,7 @@ import { useLoaded } from "../../state/loading.js";
 import { usePolling, useRepeated } from "../../state/polling.js";
 import { isCluster, may } from "../../state/session.js";
 import { t } from "../../texts.js";
+import { Summary } from "../monitoring/summary.js";
 import { Healing } from "./background_jobs.js";
 import { driveCells, noRedundancy, schemeWords } from "./drive_cells.js";
 import { Nodes } from "./node_boxes.js";
@@ -59,7 +60,12 @@ function Drives({ scheme, drives, ring, report, places }) {
     ? t("drives.away", { count: away, all: drives.length })
     : warning || t("drives.all", { count: drives.length });
   return [
-    h(Health, { ...healthOf(report, Boolean(warning)), title }, !warning && h("p", null, schemeWords(scheme))),
+    h(
+      Health,
+      { ...healthOf(report, Boolean(warning)), title },
+      h(Summary, { report }),
+      !warning && h("p", null, schemeWords(scheme)),
+    ),
     h("ul", { class: "drives" }, driveCells({ drives, ring, places })),
   ];
 }

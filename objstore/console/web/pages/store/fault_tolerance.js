@@ -28,6 +28,8 @@ export function Tolerance() {
   // Figures from before a failed request could claim too much.
   if (!data || error) return null;
   const kinds = KINDS.filter((kind) => data.reads[kind]);
+  const limits = GUARANTEES.flatMap((name) => kinds.map((kind) => data[name]?.[kind]));
+  const components = [...new Set(limits.flatMap((limit) => limit?.limited_by ?? []))].sort();
   const title = t(data.is_lower_bound ? "tolerance.at-least" : "tolerance.title");
   const goal = data.data && data.data !== "two-nodes" ? [t("tolerance.goal", { goal: data.data })] : [];
   return h(
@@ -62,10 +64,14 @@ export function Tolerance() {
         ),
       ),
     ),
+    h("p", { class: "quiet" }, t("tolerance.parts", { parts: components.map(partName).join(", ") })),
     data.older_writes && h("p", { class: "quiet" }, t("tolerance.older-writes.about")),
     h("p", { class: "quiet" }, [t("tolerance.chosen", { count: data.tolerance }), ...goal, ...data.notes].join(" ")),
   );
 }
+
+/** @param {string} name */
+const partName = (name) => textOr(`tolerance.part.${name.replace(" ", "-")}`, name);
 
 /**
  * @param {Api.LossLimit | null | undefined} limit

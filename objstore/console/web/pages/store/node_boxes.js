@@ -14,6 +14,7 @@ import { useLoaded } from "../../state/loading.js";
 import { usePolling } from "../../state/polling.js";
 import { may } from "../../state/session.js";
 import { said, t, textOr } from "../../texts.js";
+import { Summary } from "../monitoring/summary.js";
 import { driveCells, isOnline, offlineNodes, schemeWords } from "./drive_cells.js";
 import { openNodeChange } from "./node_change.js";
 
@@ -73,6 +74,7 @@ function Standing({ nodes, next_loss: nextLoss, scheme, report }) {
   return h(
     Health,
     { ...healthOf(report, nextLoss !== "nothing"), title },
+    h(Summary, { report }),
     h("p", null, t(`next-loss.${nextLoss}`)),
     h("p", null, schemeWords(scheme)),
   );

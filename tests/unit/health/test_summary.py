@@ -1,0 +1,135 @@
+"""The sentences that say which requests work, what the next failure would cost, and what to do."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+import objstore
+from objstore.cluster.peers.peer import NodeView
+from objstore.health.diagnosis import Problem
+from objstore.health.node_loss_verdict import Redundancy
+from objstore.health.report import HealthReport, conclude
+from objstore.health.summary import SENTENCES, next_step, redundancy, requests, summary_lines
+from objstore.model.reports.fault_tolerance import (
+    COMPONENTS,
+    FaultTolerance,
+    LossLimit,
+    LossLimits,
+)
+
+ONE_OFFLINE = Problem(name="directories", text="1 of 4 directories offline")
+
+
+def report_of(kept, older, reads, writes, *problems, by="data", **fields):
+    """Each limit is a number of drives, or in a cluster a pair of nodes and drives."""
+
+    def limits(counts):
+        nodes, drives = counts if isinstance(counts, tuple) else (None, counts)
+        of_nodes = None if nodes is None else LossLimit(nodes, (by,))
+        return LossLimits(nodes=of_nodes, drives=LossLimit(drives, (by,)), zones=None)
+
+    tolerance = FaultTolerance(
+        tolerance=1,
+        no_data_loss=limits(kept),
+        older_writes=limits(older),
+        reads=limits(reads),
+        writes=limits(writes),
+    )
+    return conclude(HealthReport(fault_tolerance=tolerance, problems=problems, **fields))
+
+
+def nodes(*states):
+    return [NodeView(address=f"n{n}", state=state) for n, state in enumerate(states)]
+
+
+def test_a_healthy_store_has_two_short_lines():
+    assert list(summary_lines(report_of(1, 2, 1, 1))) == [
+        "Requests: Reads and writes work.",
+        "Redundancy: The store survives the loss of 1 drive.",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("limits", "words"),
+    [
+        ((3, 3, 2, 2), "The store survives the loss of 2 more drives."),
+        ((1, 2, 2, 2), "The store survives the loss of 1 more drive."),
+        ((1, 1, 1, 0), "all data stays readable, but some writes can fail."),
+        ((1, 1, 0, 0), "some requests can fail, but no data is lost."),
+        ((0, 1, 1, 1), "the writes of the last minute can be lost."),
+        ((0, 0, 0, 0), "If 1 more drive fails, data can be lost."),
+        ((-1, 0, -1, -1), "Data may be lost unless the offline drives or nodes come back."),
+    ],
+)
+def test_redundancy_never_promises_more_than_the_lowest_limit(limits, words):
+    assert redundancy(report_of(*limits, ONE_OFFLINE)).endswith(words)
+
+
+def test_nodes_are_not_promised_while_the_verdict_on_them_is_stricter():
+    def said(**safety):
+        whole = Redundancy(catalogue=1, data=1, **safety)
+        return redundancy(report_of(*[(1, 2)] * 4, safety=whole))
+
+    assert said() == "The store survives the loss of 1 node or 2 drives."
+    assert said(rebuilding=("n1",)).startswith("If 1 node fails, some requests can fail")
+
+
+def test_an_outage_of_etcd_alone_leaves_objects_readable_and_writable():
+    report = report_of(1, 1, 0, -1, by="etcd", nodes=nodes("self", "alive", "alive"))
+    assert requests(report) == SENTENCES["requests.no-changes"]
+    assert report.problem("writes").text.endswith("for etcd (bucket and user records)")
+
+
+def test_requests_are_not_said_to_work_without_a_check_or_a_ready_node():
+    assert requests(HealthReport()) == redundancy(HealthReport()) == SENTENCES["unknown"]
+    stopped = Problem(name="state", text="stopped", is_blocking=True)
+    assert requests(report_of(1, 1, 1, 1, stopped)) == SENTENCES["requests.no-server"]
+    alone = Problem(name="lease", text="no lease", nodes=("n0",), is_blocking=True)
+    report = report_of(1, 1, 1, 1, alone, nodes=nodes("self", "down", "down"))
+    assert requests(report) == SENTENCES["requests.no-node"]
+    failover = Problem(name="directories", text="1% of all keys cannot be read")
+    assert requests(report_of(1, 1, 1, 1, failover)) == SENTENCES["requests.exceptions"]
+    damage = Problem(name="scrub", text="1 damaged object cannot be repaired")
+    assert requests(report_of(1, 1, 1, 1, damage)) == SENTENCES["requests.exceptions"]
+
+
+def test_recovery_is_suggested_only_without_a_majority():
+    assert "recover" not in next_step(report_of(1, 1, 0, 0, nodes=nodes("self", "alive", "down")))
+    assert "recover" in next_step(report_of(-1, 0, -1, -1, nodes=nodes("self", "down", "down")))
+
+
+def test_replacement_is_not_suggested_for_drives_that_may_have_the_only_copy():
+    assert "replace it" in next_step(report_of(1, 1, 0, 0, ONE_OFFLINE))
+    assert "do not erase them" in next_step(report_of(0, 0, -1, -1, ONE_OFFLINE))
+    leaderless = Problem(name="directories", text="no drive is offline, but some have no leader")
+    assert next_step(report_of(1, 1, 1, 1, leaderless)) == SENTENCES["step.problems"]
+
+
+def test_without_offline_drives_no_return_of_drives_is_suggested():
+    removed = report_of(-1, -1, -1, 0)
+    assert (redundancy(removed), next_step(removed)) == (
+        SENTENCES["loss.gone"],
+        SENTENCES["step.scrub"],
+    )
+    full = report_of(-1, -1, 0, -1, Problem(name="space", text="3 of 3 drives out of space"))
+    assert (redundancy(full), next_step(full)) == (SENTENCES["loss.full"], SENTENCES["step.space"])
+
+
+def test_the_drives_of_starting_nodes_are_not_taken_for_failed_ones():
+    starting = Problem(name="state", text="starting", nodes=("n1", "n2"), is_blocking=True)
+    etcd = Problem(name="etcd", text="etcd is unreachable or has no quorum")
+    alive = nodes("self", "alive", "alive")
+    for more, step in (((), "step.starting"), ((etcd,), "step.etcd")):
+        report = report_of(-1, -1, -1, -1, ONE_OFFLINE, starting, *more, nodes=alive)
+        assert next_step(report) == SENTENCES[step]
+
+
+def test_the_console_has_the_same_words():
+    path = Path(objstore.__file__).parent / "console" / "web" / "texts" / "en.pages.json"
+    texts = json.loads(path.read_text(encoding="utf-8"))
+    assert {key: texts[f"summary.{key}"] for key in SENTENCES} == SENTENCES
+    parts = {name: texts[f"tolerance.part.{name.replace(' ', '-')}"] for name in COMPONENTS}
+    assert parts == COMPONENTS
