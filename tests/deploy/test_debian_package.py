@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import shutil
 from pathlib import Path
 
 import pytest
 
+from tests.deploy.booted_debian import BootedDebian, system_image
 from tests.deploy.containers import base_archive, built_image, built_package, podman, run
+from tests.kit import manual
+from tests.kit.clients.certificates import make_certificates
 
 pytestmark = pytest.mark.system
 
@@ -58,6 +63,31 @@ def test_the_package_serves_and_keeps_its_data_when_it_is_purged(tmp_path, relea
     podman("run", *options, built_image(release), "sh", "-euxc", WITHOUT_SYSTEMD)
     if os.environ.get("OBJSTORE_BOOT"):
         check_on_a_booted_system(package, tmp_path / "system", release)
+
+
+@pytest.mark.extended
+def test_the_procedures_of_the_manual_work(tmp_path) -> None:
+    """The `console` blocks of docs/debian.md, in order. The drives are folders, and the upgrade installs the same version."""
+    package = built_package(tmp_path / "dist", "13")
+    depends = run("dpkg-deb", "--field", package, "Depends").stdout.strip()
+    tls = make_certificates(tmp_path)
+    files = {package: package.name, tls.cert: "chain.pem", tls.key: "key.pem"}
+    options = ["--network=none", *(f"--volume={file}:/root/{to}:ro" for file, to in files.items())]
+    settings, drop_in = "/etc/objstore/objstore.toml", "/etc/systemd/system/objstore.service.d"
+    with BootedDebian(system_image(["sudo", depends]), options) as system:
+        system.check("echo 'APT::Get::Assume-Yes true;' > /etc/apt/apt.conf.d/yes")
+        system.check(f"mkdir /mnt/a /mnt/b /mnt/c {drop_in}")
+        for text in manual.sections("debian.md").values():
+            for item in re.split(r"(?m)^\d\. ", text):
+                for line in "".join(manual.blocks(item, "toml")).splitlines():
+                    system.check(f"sed -i '/^{line.split()[0]} /d' {settings}")
+                    system.check(f"echo {shlex.quote(line)} >> {settings}")
+                for block in manual.blocks(item, "ini"):
+                    system.check(f"echo {shlex.quote(block)} > {drop_in}/override.conf")
+                    system.check("systemctl daemon-reload")
+                for step in manual.steps("".join(manual.blocks(item, "console"))):
+                    step.verify(system.check(step.command))
+        system.check("test -s /mnt/a/root-keys.toml && test ! -e /usr/lib/objstore")
 
 
 def check_on_a_booted_system(package: Path, system: Path, release: str) -> None:
