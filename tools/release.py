@@ -36,6 +36,7 @@ DEBIAN_RELEASES = ("12", "13")
 """A package works with the Python of only one Debian release."""
 UPGRADE_TESTS = (
     "tests/compatibility/test_standalone_upgrade.py",
+    "tests/compatibility/test_upgrade_guide.py",
     "tests/compatibility/test_rolling_upgrade.py",
 )
 VERSION = r'__version__ = "(.+)"'
@@ -179,7 +180,7 @@ class Release:
         smoke.try_out(self.wheel, sys.executable, has_oldest=False)
 
     def upgrade(self) -> None:
-        """Upgrading standalone stores and a cluster from the last release to the wheel."""
+        """Upgrading standalone stores and a cluster from the last release to the wheel, and rolling them back."""
         smoke.install(self.wheel, self.work / "venv", sys.executable, has_oldest=False)
         (installed,) = self.work.glob("venv/lib/*/site-packages")
         # With CI, a skipped test fails.
