@@ -8,6 +8,7 @@ import re
 import shlex
 import subprocess
 import sys
+import textwrap
 import tomllib
 from contextlib import closing
 from pathlib import Path
@@ -25,13 +26,17 @@ from objstore.iceberg.client_settings import client_settings
 from objstore.testing import S3Server
 from objstore.testing.ports import free_port
 from objstore.testing.warehouses import catalog_properties, open_catalog
+from tests.kit import manual
 from tests.kit.machines.fork_server import command_proxy
 from tests.kit.waiting import wait_until
 from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, require
 
 ROOT = Path(__file__).resolve().parents[2]
 TEXT = (ROOT / "docs/iceberg.md").read_text()
-GUIDE = re.findall(r"```(\w+)\n(.*?)```", TEXT, re.DOTALL)
+GUIDE = [
+    (language, textwrap.dedent(text))
+    for language, text in re.findall(r"```(\w+)\n(.*?)```", TEXT, re.DOTALL)
+]
 NO_S3_SETTINGS = dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "unused")
 """A client can then reach the files only with vended credentials."""
 
@@ -75,9 +80,13 @@ def repeat_the_guide(run, create, file):
     properties = yaml.safe_load(saved)["catalog"]["lake"]
     with closing((catalog := RestCatalog("lake", **properties))._session):
         catalog.purge_table("shop.orders")
-    (commands,) = (text for _, text in GUIDE if "warehouse rollback" in text)
-    assert "Before: dropped" in run(f"set -e; {commands}")
-    assert "Nothing was changed" in run(commands.splitlines()[-1])
+    section = manual.sections("iceberg.md")["Roll one table back"]
+    (dry_run,), (rollback,) = map(manual.steps, manual.blocks(section, "console"))
+    for step in (dry_run, rollback):
+        printed = run(step.command)
+        step.verify(printed)
+        assert "Before: dropped" in printed
+    assert "Nothing was changed" in run(rollback.command)
 
 
 def test_the_guide_runs_as_printed(tmp_path):

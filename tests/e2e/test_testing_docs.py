@@ -12,12 +12,17 @@ from pathlib import Path
 import pytest
 
 from objstore.testing.ports import free_port
+from tests.kit import manual
 
 pytestmark = pytest.mark.system
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "testing.md").read_text(encoding="utf-8")
-EXAMPLES = dict(re.findall(r"^```(?:python|ini) (\w+)\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE))
+EXAMPLES = {
+    name: manual.blocks(PAGE, f"{language} {name}")[0]
+    for language, name in re.findall(r"```(python|ini) (\w+)\n", PAGE)
+}
+((FIRST_RUN,),) = map(manual.steps, manual.blocks(PAGE, "console"))
 DJANGO_SETTINGS = """
 SECRET_KEY = "for a test"
 TEST_RUNNER = "test_example.S3Runner"
@@ -64,7 +69,7 @@ COMMANDS = {
 def test_every_example_is_run():
     """One that lost its label would grow wrong without anybody noticing."""
     assert set(EXAMPLES) == {*COMMANDS, "setup_options"}
-    assert PAGE.count("```") == 2 * len(EXAMPLES)
+    assert PAGE.count("```") == 2 * len([*EXAMPLES, FIRST_RUN])
 
 
 @pytest.mark.parametrize("name", COMMANDS)
@@ -96,4 +101,6 @@ def test_the_example_works(name, tmp_path, closed_address):
     output = done.stdout + done.stderr
     assert done.returncode == 0, output
     assert told in output
+    if name == "pytest":
+        FIRST_RUN.verify(output)
     assert "ResourceWarning" not in output
