@@ -55,7 +55,7 @@ SENTENCES: Final = {
     "step.drives": "Mount each offline drive again, or replace it if it has failed.",
     "step.many-drives": "Bring the offline drives back, and do not erase them: they may have the only copy of some data.",
     "step.space": "Delete objects, or add capacity.",
-    "step.damage": "Run `objstore-node scrub list`, which names each damaged object and its remedy.",
+    "step.damage": "Run `objstore-node scrub list`, which names each affected object and its remedy.",
     "step.scrub": "Run `objstore-node scrub start --wait` to find the objects that are lost.",
     "step.problems": "Fix the listed problems.",
     "step.unknown": "Check again. If a check keeps failing, look for a hung drive or an overloaded node.",

@@ -209,7 +209,7 @@ def test_a_catalog_without_a_majority_is_not_reported_as_lost_data(play):
         cluster.lose("d2")
         report = await cluster.tolerance.report()
         assert report.no_data_loss.nodes.count == -1
-        assert "too few replicas of catalog are online" in report.notes[0]
+        assert "The risk is in the catalog" in report.notes[0]
 
     play(scenario, 3)
 

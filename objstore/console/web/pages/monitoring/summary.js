@@ -75,7 +75,8 @@ function nextStep(report) {
   if (steps.length || health === "healthy") return steps.join(" ");
   const kept = report.fault_tolerance?.no_data_loss.drives;
   if (kept && kept.count < 0 && kept.limited_by.join() === "data") return t("summary.step.scrub");
-  return t(health === "healing" || health === "unknown" ? `summary.step.${health}` : "summary.step.problems");
+  if (health === "healing") return t("summary.step.healing");
+  return t(health === "unknown" ? "summary.step.unknown" : "summary.step.problems");
 }
 
 /**
