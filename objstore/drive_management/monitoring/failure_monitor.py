@@ -265,6 +265,9 @@ class DriveMonitor:
         return self._check(data_dir)
 
     def _is_probe_due(self, data_dir: DataDirectory) -> bool:
+        fault = self._replicas.fault_of(data_dir.drive_id)
+        if fault is not None and is_damage(fault):
+            return True  # SQLite reports a read that fails with EIO as a corrupt database.
         return not self._dirs.is_asleep() and monotonic() >= data_dir.probe_at
 
     def _check(self, data_dir: DataDirectory) -> _Health:

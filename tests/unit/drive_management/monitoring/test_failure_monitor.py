@@ -288,6 +288,37 @@ def test_idle_drives_that_fail_a_test_write_go_offline_and_recover_without_a_rem
     asyncio.run(scenario())
 
 
+def test_corruption_error_on_a_drive_with_io_errors_is_reported_as_a_failing_filesystem(
+    tmp_path, monkeypatch, set_timeouts
+):
+    """SQLite reports a read that fails with EIO as a corrupt database."""
+    set_timeouts(drive_probe_s=200.0)
+
+    async def scenario():
+        async with open_node(tmp_path) as node:
+            await node.open_bucket()
+            data_dir, sync, fault_of = (
+                node.sites.listed[1],
+                monitor.machine.sync_directory,
+                node.host.fault_of,
+            )
+            await until(lambda: data_dir.probe_at > monitor.monotonic() + 60)
+
+            def sync_directory(path, *arguments):
+                is_failing = path.parent == data_dir.directory
+                return failing(errno.EIO)(path) if is_failing else sync(path, *arguments)
+
+            def corrupt(drive):
+                return apsw.CorruptError() if drive == data_dir.drive_id else fault_of(drive)
+
+            monkeypatch.setattr(monitor.machine, "sync_directory", sync_directory)
+            monkeypatch.setattr(node.host, "fault_of", corrupt)
+            await until(lambda: data_dir.drive is None)
+            assert (data_dir.is_suspect, data_dir.is_damaged) == (True, False)
+
+    asyncio.run(scenario())
+
+
 def test_drives_come_back_online_after_all_of_them_were_offline_at_the_same_time(tmp_path):
     """As after a controller failure. No drive has a control store majority alone, so they must not wait for each other."""
 
