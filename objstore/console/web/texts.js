@@ -116,7 +116,10 @@ const SAID = "said.";
  */
 export const said = (sentences) => sentences.split("; ").map(translated).join("; ");
 
-/** @param {string} sentence */
+/**
+ * @param {string} sentence
+ * @returns {string}
+ */
 function translated(sentence) {
   const [, plain, detail = ""] = /** @type {RegExpMatchArray} */ (sentence.match(/^(.*?)( \(\w+=.*\))?$/s));
   for (const key of Object.keys(texts).filter((one) => one.startsWith(SAID))) {

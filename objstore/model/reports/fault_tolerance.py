@@ -103,8 +103,8 @@ class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):
         yield f"Tolerance {self.tolerance}{goal}. The store survives{bound} this many more failures:"
         for row in rows:
             yield "  " + "  ".join(map(str.ljust, row, widths)).rstrip()
-        limits = [getattr(of, kind) for of in guarantees.values() for kind in kinds]
-        names = sorted({name for limit in limits for name in limit.limited_by})
+        shown = [getattr(of, kind) for of in guarantees.values() for kind in kinds]
+        names = sorted({name for limit in shown for name in limit.limited_by})
         parts = ", ".join(COMPONENTS.get(name, name) for name in names)
         yield f"The parentheses name the parts that one further failure can affect: {parts}."
         if older:
