@@ -106,7 +106,7 @@ def test_first_steps_work(shell, name):
 
 def test_the_settings_of_the_page_are_those_of_the_tests(shell):
     """The tests export what the page tells users to export, and nothing else that could help a client."""
-    told = set(re.findall(r"^export (\w+)=", PAGE.partition("## Command line")[0], re.MULTILINE))
+    told = set(re.findall(r"^ *export (\w+)=", PAGE.partition("## Command line")[0], re.MULTILINE))
     ours = {name for name in shell.environment() if name.startswith(("AWS_", "SSL_CERT"))}
     assert ours - {"AWS_EC2_METADATA_DISABLED"} <= told  # That one only keeps clients local.
     assert told - ours <= {"AWS_CA_BUNDLE", "SSL_CERT_FILE"}
