@@ -298,6 +298,7 @@ NEEDS = {
         fetched_with="make",
     ),
     "curl": Need("curl as a client", programs("curl"), "install curl"),
+    "jq": Need("the commands of the manual that use jq", programs("jq"), f"{GET} as root"),
     "rclone": Need("rclone as a client", programs("rclone"), f"{GET} as root"),
     "restic": Need("restic as a client", programs("restic"), f"{GET} as root"),
     "duplicity": Need("duplicity as a client", programs("gpg"), "install gnupg"),

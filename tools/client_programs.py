@@ -35,6 +35,7 @@ BUILD_S = 900
 """Only catches hangs: the installations share the machine with each other and with other CI steps."""
 PACKAGES = {
     "rclone": "rclone",
+    "jq": "jq",
     "restic": "restic",
     "s3fs": "s3fs",
     "gdal-bin": "gdalinfo",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -68,8 +67,6 @@ class Terminal:
             if step.command.endswith("&"):
                 self._start(step)
                 continue
-            if "jq " in step.command and not shutil.which("jq"):
-                continue  # Those commands only list things.
             code, printed = self.run(step.command)
             assert bool(code) == step.command.startswith(failing), (step.command, code, printed)
             step.verify(printed)
@@ -265,6 +262,7 @@ def is_known(terminal, keys):
 
 def test_a_leaked_root_key_and_all_that_it_created_stop_working(terminal):
     require("curl")
+    require("jq")
     store, gallery = terminal.store, add_gallery(terminal)
     leaked = pair_in(store.directories(0)[0])
     terminal.real |= {"OLD_ACCESS_KEY": leaked[0], "OLD_SECRET_KEY": leaked[1]}
