@@ -24,7 +24,7 @@ def main(address: str, cert: str, key: str, user: str, password: str, folder: st
     def save(envelope: list[bytes], lines) -> None:
         body = itertools.takewhile(lambda line: line != b".\r\n", lines)
         new = Path(folder, f"{next(numbers):04}.part")
-        new.write_bytes(b"".join([*envelope, *body]))
+        new.write_bytes(b"".join([*envelope, *(line.removeprefix(b".") for line in body)]))
         new.rename(new.with_suffix(".txt"))
 
     def serve(connection, *_) -> None:
