@@ -254,8 +254,10 @@ class DriveInventory(Job):
             )
         if drive.mark == OUT:
             return "Its data is being rebuilt on the other drives."
-        if self._is_mixed or not self._directories.is_replicated:
-            return "Replace it." + _NEEDS_UPGRADE * self._is_mixed
+        if self._is_mixed:
+            return "Replace it." + _NEEDS_UPGRADE
+        if not self._directories.is_replicated:
+            return "Mount it again or replace it. If it then stays offline, restart the server."
         if not self.out_after_s:
             return f"Its object data is not rebuilt on the other drives, because drive_out_after_s is 0. {remedy}"
         minutes = max(1, ceil((self.out_after_s - absence.offline_s) / 60))

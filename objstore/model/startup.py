@@ -7,9 +7,13 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["EXIT_STARTUP_ERROR", "StartupError"]
+__all__ = ["EXIT_STARTUP_ERROR", "FAILED_DRIVE_STEP", "StartupError"]
 
 EXIT_STARTUP_ERROR: Final = 2
+FAILED_DRIVE_STEP: Final = (
+    "check the drive and `dmesg`, repair its filesystem, and mount it again; "
+    "if it is permanently lost and had the only catalog, restore the store from a backup"
+)
 
 
 class StartupError(Exception):

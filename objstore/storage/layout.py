@@ -53,7 +53,7 @@ from objstore.storage.atomic_files import (
 )
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.format import DIRECTORIES_COUNT, ShardId, directory_name
-from objstore.storage.system_calls import SYSTEM, System
+from objstore.storage.system_calls import FAILURES, SYSTEM, System
 
 __all__ = [
     "BOOTSTRAP_NAME",
@@ -74,6 +74,7 @@ __all__ = [
     "TRASH_NAME",
     "complete_drive",
     "files_in",
+    "filesystem_failure",
     "foreign_directories",
     "format_drive",
     "is_own_name",
@@ -191,6 +192,17 @@ def read_identity(directory: Path, *, is_shared: bool = False) -> DriveIdentity 
     except OSError as error:
         raise _unavailable("drive identity file cannot be read", directory, error) from error
     return _decode_identity(data, directory)
+
+
+def filesystem_failure(directory: Path) -> str:
+    """Return the error with which a directory's filesystem has failed, or "" if it has not, or hangs. Blocks."""
+    try:
+        if not hangs(directory):
+            (directory / IDENTITY_NAME).read_bytes()
+    except OSError as error:
+        if error.errno in FAILURES:
+            return error.strerror or str(error)
+    return ""
 
 
 def format_drive(

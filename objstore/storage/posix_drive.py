@@ -203,6 +203,10 @@ class PosixDrive:
     def is_disabled(self) -> bool:
         return self._shards.is_disabled
 
+    def forget_write_error(self) -> None:
+        """Clear `failure` after a test write has succeeded. A failed fsync is never forgotten."""
+        self._shards.forget_write_error()
+
     def retire(self, cause: str) -> None:
         """Make all further operations on this drive fail. Called when another process of the node reports a drive failure."""
         self._shards.disable(cause)

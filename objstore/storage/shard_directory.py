@@ -157,6 +157,9 @@ class ShardDirectory:
     def is_disabled(self) -> bool:
         return bool(self._failure)
 
+    def forget_write_error(self) -> None:
+        self._write_error = ""
+
     def disable(self, cause: str) -> None:
         """Make all further operations on this drive fail. Called when another process of the node reports a drive failure."""
         self._failure = self._failure or cause

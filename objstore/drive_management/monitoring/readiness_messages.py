@@ -45,6 +45,8 @@ class Availability(NamedTuple):
     catalog_offline: int = 0
     full: int = 0
     """The drives of either role that are out of space or inodes."""
+    write_error: str = ""
+    """Why shards cannot be written to the directory of an unreplicated catalog, which stays online."""
 
     def cause(self) -> str:
         if not (self.offline or self.catalog_offline):
@@ -77,6 +79,12 @@ def degraded_state(
     written with reduced redundancy, which survives the loss of one drive. This changes only the report on reads, because all
     writes use `scheme` while a drive is offline.
     """
+    if state.write_error and state.readable:
+        others = f"{state.cause()}; " if state.offline else ""
+        return (
+            f"{others}the drive with the catalog has a fault ({state.write_error}); "
+            f"objects larger than {inline_limit_bytes} bytes cannot be written. Check the drive and `dmesg`"
+        )
     is_whole = not (state.offline or state.catalog_offline)
     if is_whole and state.readable == state.writable == state.partitions:
         return ""

@@ -56,7 +56,7 @@ from objstore.placement import Ring
 from objstore.sqlite.opening import OBSTACLES, forget_cached, open_reader
 from objstore.sqlite.overlay import is_overlaid
 from objstore.storage.drive import DriveIdentity
-from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
+from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, filesystem_failure, read_identity
 from objstore.storage.node_mark import read_node
 from objstore.storage.store_mark import read_mark
 
@@ -334,6 +334,7 @@ def _probe(
             cause=drive.cause,
             newer=drive.newer,
             is_of_other_user=_is_of_other_user(directory),
+            has_failed=bool(drive.cause and filesystem_failure(directory)),
             is_prepared=is_prepared,
             missing_mount_hint=hint,
         )

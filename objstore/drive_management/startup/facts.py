@@ -48,6 +48,8 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     """Whether the drive was formatted during a first startup that did not finish. Such a drive holds no data yet."""
     is_of_other_user: bool = False
     """Whether the directory is unusable because it, or the file that holds its drive ID, belongs to another user."""
+    has_failed: bool = False
+    """Whether the file that holds its drive ID cannot be read, because the filesystem has failed."""
     is_prepared: bool = False
     """Whether a blank directory is safe to format.
 

@@ -41,7 +41,7 @@ from objstore.drive_management.startup.facts import (
 )
 from objstore.model.drive_roles import CATALOG_ROLE, DATA_ROLE, DriveRole, is_catalog_drive, role_of
 from objstore.model.names import DriveId, NodeId
-from objstore.model.startup import StartupError
+from objstore.model.startup import FAILED_DRIVE_STEP, StartupError
 from objstore.operating_system.hung_directories import HANGS
 
 __all__ = [
@@ -335,6 +335,8 @@ def _reject_unusable(probes: Iterable[DirectoryProbe]) -> None:
 def _remedy(s: DirectoryProbe) -> str:
     if s.cause == HANGS:
         return "check the drive and `dmesg`, and start again when it responds"
+    if s.has_failed:
+        return FAILED_DRIVE_STEP
     if s.is_of_other_user:
         return f"run objstore as the owner, or give the directory to this user with `chown -R USER {s.path}`"
     if s.drive:

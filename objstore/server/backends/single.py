@@ -79,7 +79,9 @@ class SingleBackend(Backend):
         directories, is_up = self.directories, int(self.monitor.is_online)
         offline = len(directories.offline) + self.monitor.others_offline + 1 - is_up
         count = len(directories.listed) + len(directories.unlisted)
-        return Availability(count, offline, readable=is_up, writable=is_up)
+        return Availability(
+            count, offline, readable=is_up, writable=is_up, write_error=self.monitor.write_error
+        )
 
 
 async def open_single(
@@ -87,7 +89,7 @@ async def open_single(
 ) -> Backend:
     # The catalog is one file, and has no replicas.
     directories.has_only_replica = lambda _drive: False
-    home, *others = directories.listed
+    home = directories.listed[0]
     if home.drive is None:
         raise StartupError(
             f"{home.directory} cannot be used: {home.cause}",
@@ -116,8 +118,7 @@ async def open_single(
     notices = await startup_notices(control, rings, directories)
     if len(rings.current.members) > 1:
         notices.append(sole_catalog_notice(home.directory))
-    copies = [site.drive for site in others if site.drive is not None]
-    monitor = CatalogDriveMonitor(home.drive, copies, on_fatal=end_process)
+    monitor = CatalogDriveMonitor(directories, control, on_fatal=end_process)
     backend = SingleBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_ALONE),
         control=control,

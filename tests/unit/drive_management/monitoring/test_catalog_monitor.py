@@ -1,23 +1,36 @@
-"""The health monitor of an unreplicated catalog's directory, on which readiness depends."""
+"""The health monitor of an unreplicated catalog's directory, on which readiness depends.
+
+tests/http/test_unreplicated_drives.py has the drive faults.
+"""
 
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
+from types import SimpleNamespace
 
+from objstore.drive_management.directories import DataDirectory
 from objstore.drive_management.monitoring.catalog_monitor import CatalogDriveMonitor
 from objstore.model.errors import DriveUnavailable
 
 
 class Drive:
-    """A fake drive that can go offline."""
+    """A fake drive that can hang."""
 
     is_online = True
+    is_suspended = True
     is_disabled = False
-    failure = "sync failed"
+    failure = ""
 
     async def ping(self):
         if not self.is_online:
-            raise DriveUnavailable("gone")
+            raise DriveUnavailable("drive hangs")
+
+
+def monitor_of(*drives, on_fatal=None):
+    listed = [DataDirectory(Path("unused"), drive=drive) for drive in drives]
+    directories = SimpleNamespace(listed=listed, is_asleep=lambda: True)
+    return CatalogDriveMonitor(directories, None, on_fatal=on_fatal)
 
 
 def test_offline_directory_is_reported_offline_until_it_responds_again():
@@ -25,7 +38,7 @@ def test_offline_directory_is_reported_offline_until_it_responds_again():
 
     async def story():
         drive, other = Drive(), Drive()
-        watch = CatalogDriveMonitor(drive, [other], on_fatal=None)
+        watch = monitor_of(drive, other)
         said = [(watch.is_online, watch.others_offline)]
         for drive.is_online, other.is_online in ((True, False), (False, True), (True, True)):
             await watch.work()
@@ -40,8 +53,8 @@ def test_failed_fsync_on_the_catalog_drive_ends_the_process():
 
     async def story():
         drive, ended = Drive(), []
-        drive.is_disabled = True
-        await CatalogDriveMonitor(drive, on_fatal=ended.append).work()
+        drive.is_disabled, drive.failure = True, "sync failed"
+        await monitor_of(drive, on_fatal=ended.append).work()
         return ended
 
     assert [str(error) for error in asyncio.run(story())] == ["sync failed"]
