@@ -15,6 +15,7 @@ from objstore.cli.output import with_store
 from objstore.model.startup import EXIT_STARTUP_ERROR, StartupError
 
 __all__ = [
+    "KeysRejected",
     "NodeUnavailable",
     "RequestError",
     "UnknownOutcome",
@@ -43,6 +44,10 @@ def print_startup_error(error: StartupError, what: str) -> int:
 def _is_made() -> bool:
     """Return whether `make run` started this process. It passes options only through ARGS."""
     return "MAKELEVEL" in os.environ and sys.argv[0] == ".venv/bin/objstore-node"
+
+
+class KeysRejected(StartupError):
+    """The server responded, and did not accept a command's keys."""
 
 
 class RequestError(Exception):

@@ -22,8 +22,9 @@ from xml.etree import ElementTree as ET
 
 from objstore.cli.admin.credentials import Credentials, aws_credentials, trial_credentials
 from objstore.cli.directories import reach_store
-from objstore.cli.errors import RequestError
+from objstore.cli.errors import KeysRejected, RequestError
 from objstore.cli.output import suggest
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.root_keys import ROOT_KEYS_FILE, RootKeys, stored_root_keys
 from objstore.config.settings import Secret, Settings
@@ -36,7 +37,7 @@ from objstore.drive_management.startup.read_only import is_in_use
 from objstore.health.readiness_probe import own_url, tls_next_step
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
-from objstore.model.startup import StartupError
+from objstore.model.startup import FAILED_DRIVE_STEP, StartupError
 from objstore.observability.logs import configure_logs
 from objstore.operating_system.clock import SystemClock
 from objstore.operating_system.hung_directories import hangs, reachable, responding
@@ -44,7 +45,7 @@ from objstore.outbound.tls import client_context
 from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
 from objstore.server.stopped_store import open_stopped_store
-from objstore.storage.layout import read_identity
+from objstore.storage.layout import filesystem_failure, read_identity
 
 __all__ = ["AdminClient", "administration", "signed_headers"]
 
@@ -241,9 +242,9 @@ def _connection_error(url: str, error: Exception, source: str = "") -> StartupEr
         return StartupError(f"{url} does not respond: {error}", next_step=step)
     if isinstance(error, RequestError) and source:
         step = "correct them or --url; for the root keys, pass --data without --profile, or unset the AWS_* variables"
-        return StartupError(f"{url} did not accept the keys from {source}: {error}", next_step=step)
+        return KeysRejected(f"{url} did not accept the keys from {source}: {error}", next_step=step)
     if isinstance(error, RequestError):
-        return StartupError(
+        return KeysRejected(
             f"{url} did not accept the root credentials: {error}",
             next_step="pass the server's S3 endpoint with --url, and check that --data or --config belong to that server. "
             f"If it does not use the keys in {ROOT_KEYS_FILE}, set {_KEYS_IN_ENVIRONMENT}. "
@@ -254,8 +255,9 @@ def _connection_error(url: str, error: Exception, source: str = "") -> StartupEr
 
 
 def _no_root_keys(settings: Settings) -> StartupError:
-    """Return the error for missing root keys. If the directories are unreadable or hang, raise the error for that instead."""
+    """Return the error for missing root keys. If a directory is unreadable, has failed or hangs, raise that error instead."""
     require_readable(settings.storage.dirs)
+    _require_working(settings)
     if _is_store(settings):
         where = "root credentials not found: the server gets them from its settings, so they are not in the data directory"
         step = f"set {_KEYS_IN_ENVIRONMENT}, or pass the server's settings file with --config"
@@ -282,11 +284,22 @@ def _require_responding(settings: Settings) -> None:
         raise hung_error(hung)
 
 
+def _require_working(settings: Settings) -> None:
+    """Fail instead of reporting that something is missing which may be on a failed drive."""
+    errors = {at: filesystem_failure(at) for at in responding(settings.storage.dirs)}
+    causes = [f"{at} cannot be read: {error}" for at, error in errors.items() if error]
+    # The root keys are kept beside each copy of the control store.
+    working = (at for at, error in errors.items() if not error)
+    if causes and not any(os.access(at / CONTROL_FILE_NAME, os.F_OK) for at in working):
+        raise StartupError(*causes, next_step=FAILED_DRIVE_STEP)
+
+
 def _require_store(settings: Settings) -> None:
     """Fail instead of creating a store in a mistyped directory."""
     if not _is_store(settings):
         _require_responding(settings)
         require_readable(settings.storage.dirs)
+        _require_working(settings)
         shown = ", ".join(map(str, settings.storage.dirs))
         raise StartupError(
             f"there is no store in {shown}",

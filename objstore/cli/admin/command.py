@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 
 import click
 
-from objstore.cli.errors import RequestError, print_startup_error
+from objstore.cli.errors import KeysRejected, RequestError, print_startup_error
 from objstore.cli.options import VOLUME, config_option, json_option, with_examples
 from objstore.cli.output import echo, with_store
 from objstore.cli.rollback_notice import LEVEL_TIMEOUT_S, rollback_notice
@@ -110,5 +110,7 @@ def _run(
 
     try:
         return asyncio.run(main())
+    except KeysRejected as error:
+        return print_startup_error(error, "objstore-node cannot authenticate:")
     except StartupError as error:
         return print_startup_error(error, "objstore-node cannot reach the store:")

@@ -17,6 +17,7 @@ from objstore.config.settings import build_settings
 from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
 from objstore.storage.layout import IDENTITY_NAME
+from tests.kit.machines.failing_reads import failing_reads
 
 
 @pytest.fixture
@@ -70,6 +71,7 @@ def test_temporary_credentials_send_their_token(reader, run, http_server):
     assert run("bucket list", **session).return_value == 0
     rejected = run("bucket list", **session | {"AWS_SESSION_TOKEN": None})
     assert "did not accept the keys from AWS_ACCESS_KEY_ID" in rejected.stderr
+    assert rejected.stderr.startswith("objstore-node cannot authenticate:")
 
 
 @pytest.mark.parametrize(
@@ -105,8 +107,24 @@ def test_stored_root_keys_that_the_running_server_rejects_are_named(run, http_se
 
     refused = anyio.run(ask)
     assert refused.return_value == 2
+    assert refused.stderr.startswith("objstore-node cannot authenticate:")
     for text in ("did not accept the root credentials", "--url", "root-keys.toml"):
         assert text in refused.stderr
+
+
+@pytest.mark.parametrize(("failed", "is_named"), [("a", True), ("b", False)])
+def test_a_failed_drive_is_named_if_it_may_have_the_root_keys(run, tmp_path, failed, is_named):
+    async def create():
+        settings = build_settings({"dirs": (tmp_path / "a", tmp_path / "b")})
+        async with open_node(settings, clock=SystemClock()):
+            (tmp_path / "a/root-keys.toml").unlink()
+
+    anyio.run(create)
+    with failing_reads(tmp_path / failed):
+        refused = run("bucket list --data a --data b")
+    assert refused.return_value == 2
+    assert ("a cannot be read: Input/output error" in refused.stderr) == is_named
+    assert ("gets them from its settings" in refused.stderr) != is_named
 
 
 def test_only_root_keys_open_a_stopped_store(reader, run, tmp_path):
