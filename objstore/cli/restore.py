@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
@@ -46,6 +47,10 @@ _SAME_SETTINGS: Final = "Use the original's command (serve or server), options a
 _NEW_ID: Final = (
     "The store has a new ID, so change the setting store_id if you use it. Its first backup is a full one, and "
     "`backup --keep` does not remove the backups of the original."
+)
+_WITHOUT_CONFIG: Final = (
+    "It must not read the running store's settings file. "
+    "If that file has a secret key or Vault for encrypted objects, add those settings as options."
 )
 _IMPORT_STEP: Final = (
     "2. Put its root keys into SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY. "
@@ -206,6 +211,9 @@ def _describe_import(
     )
     count = counted(made.versions_count, "version")
     click.echo(f"Restored {count} into a temporary store. To copy them into the running store:")
+    if os.environ.get("OBJSTORE_CONFIG"):
+        # That file names the running store's catalog drives, cluster and setup file.
+        start = f"env -u OBJSTORE_CONFIG {start}\n   {_WITHOUT_CONFIG}"
     click.echo(f"1. Start the temporary store: {start}")
     click.echo(_IMPORT_STEP)
     for name in dict.fromkeys(buckets):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from contextlib import closing
+from unittest.mock import patch
 
 import apsw
 import pytest
@@ -199,7 +200,9 @@ def test_a_prefix_is_restored_with_its_versions_and_nothing_else(scene, is_one_c
     words = folder, "--to", scene.restored, "--bucket", BUCKET, "--prefix"
     result = run(restore, *words, "/in/")
     assert (result.return_value, "no key in these buckets" in result.stderr) == (2, True)
-    result = run(restore, *words, "in/")
+    with patch.dict(os.environ, OBJSTORE_CONFIG=os.devnull):
+        result = run(restore, *words, "in/")
+    assert "temporary store: env -u OBJSTORE_CONFIG objstore-node serve " in result.stdout
     assert (result.return_value, "Restored 4 versions" in result.stdout) == (0, True), result.output
     stored_bytes = sum(path.stat().st_size for path in scene.restored.glob("shards/*/*"))
     assert (stored_bytes // len(LARGE), check_store([scene.restored]).is_whole) == (3, True)
