@@ -31,6 +31,7 @@ from objstore.config.quantities import parse_size
 from objstore.importer.directory import internal_format
 from objstore.importer.options import ImportOptions, Location, MinioDrives, Secrets
 from objstore.importer.report import Report
+from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.operating_system.clock import SystemClock
 from objstore.outbound.credentials import ProviderChain
@@ -364,9 +365,11 @@ class _Display:
         options = self._options
         report = self.report
         progress = self.report.progress
-        copied = f"{progress.versions_copied:,} versions ({format_size(progress.bytes_copied)})"
+        copied = (
+            f"{counted(progress.versions_copied, 'version')} ({format_size(progress.bytes_copied)})"
+        )
         if options.verify:
-            echo(f"Verified {report.verified:,} versions.")
+            echo(f"Verified {counted(report.verified, 'version')}.")
             self._summarize_differences()
         elif options.dry_run:
             rate = options.bandwidth or 100_000_000
@@ -409,7 +412,10 @@ class _Display:
         progress = self.report.progress
         done = report.verified if self._options.verify else progress.versions_copied
         left = f"{progress.versions_left:,} left ({format_size(progress.bytes_left)})"
-        parts = [f"{report.state}: {done:,} versions", left if progress.is_listed else "listing"]
+        parts = [
+            f"{report.state}: {counted(done, 'version')}",
+            left if progress.is_listed else "listing",
+        ]
         parts.append(f"{format_size(progress.bytes_per_second)}/s")
         if progress.lag_seconds is not None:
             parts.append(f"{progress.lag_seconds} s behind")

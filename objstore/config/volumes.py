@@ -24,6 +24,7 @@ from objstore.operating_system.hung_directories import (
 )
 
 __all__ = [
+    "IMPORT_NAME",
     "MINIO_NAME",
     "REMOVING_NAME",
     "SET_ASIDE_NAME",
@@ -37,6 +38,8 @@ __all__ = [
     "volume_of",
 ]
 
+IMPORT_NAME: Final = "minio-import"
+"""The folder in a data directory with the journal and the report of an import from MinIO."""
 MINIO_NAME: Final = ".minio.sys"
 REMOVING_NAME: Final = f"{MINIO_NAME}.removing"
 STORE_NAME: Final = ".objstore.sys"
@@ -103,7 +106,7 @@ def concerns_minio(directory: Path) -> bool:
         MINIO_NAME,
         REMOVING_NAME,
         SET_ASIDE_NAME,
-        "minio-import",
+        IMPORT_NAME,
         "objstore-minio-outcome.json",
         "objstore-minio-settings.json",
     )

@@ -30,6 +30,7 @@ from objstore.importer.iam_policies import (
 from objstore.importer.records import ItemError
 from objstore.importer.retry import is_outage
 from objstore.model.distinguished_names import dn_key, is_dn
+from objstore.model.plural import counted
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
 from objstore.s3.configurations.lifecycle_parser import parse_time
@@ -85,8 +86,10 @@ class IamImport:
         self._failed: set[tuple[Kind, str]] = set()
         self._was_imported_elsewhere = False
         """Whether the destination has exported keys that this journal does not know."""
-        counts = f"{len(export.policies)} policies, {len(export.users)} users, {len(export.groups)} groups"
-        self._report.show(f"MinIO has {counts} and {len(export.svcaccts)} service accounts.")
+        self._report.show(
+            f"MinIO has {counted(len(export.policies), 'policy', 'policies')}, {counted(len(export.users), 'user')}, "
+            f"{counted(len(export.groups), 'group')} and {counted(len(export.svcaccts), 'service account')}."
+        )
         for name in sorted(expired):
             self._warn("service account", name, "it is skipped because it has expired")
 

@@ -347,10 +347,14 @@ async def _import_with_progress(job: ImportJob, readiness: Readiness) -> Importe
 
     def show_progress(message: ImporterMessage) -> None:
         progress = message.progress
-        copied = f"{progress.versions_copied:,} versions ({format_size(progress.bytes_copied)})"
+        copied = (
+            f"{counted(progress.versions_copied, 'version')} ({format_size(progress.bytes_copied)})"
+        )
         remaining = "an unknown number"
         if progress.is_listed:
-            remaining = f"{progress.versions_left:,} versions ({format_size(progress.bytes_left)})"
+            remaining = (
+                f"{counted(progress.versions_left, 'version')} ({format_size(progress.bytes_left)})"
+            )
         readiness.step = f"importing from MinIO: {copied} copied, {remaining} left"
         if message.text.startswith(("failure", "warning")):
             _log.warning("minio_import_finding", finding=message.text)

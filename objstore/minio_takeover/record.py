@@ -13,6 +13,7 @@ import msgspec
 from objstore.cluster.control.keys import MINIO_IMPORT_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import ControlStore
+from objstore.config.volumes import IMPORT_NAME
 from objstore.drive_management.startup.catalog_paths import all_directories
 from objstore.drive_management.startup.read_only import read_files
 from objstore.integrity.store_reader import read_layout
@@ -20,8 +21,6 @@ from objstore.model.versioned import RecordCodec
 from objstore.operating_system.hung_directories import responding
 
 __all__ = ["ImportRecord", "inspect_store", "load_record", "report_file", "save_record"]
-
-_FOLDER: Final = "minio-import"
 
 
 class ImportRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -85,10 +84,10 @@ def report_file(directories: Sequence[Path]) -> Path:
 def _importer_folder(directories: Sequence[Path]) -> Path:
     """Return the importer's existing folder, in whichever order the directories are named, or else the place for a new one."""
     usable = responding(directories)
-    folders = [directory / _FOLDER for directory in usable if os.access(directory, os.W_OK)]
+    folders = [directory / IMPORT_NAME for directory in usable if os.access(directory, os.W_OK)]
     for folder in folders:
         if os.access(folder, os.F_OK):
             return folder
     if folders:
         return folders[0]
-    return (usable or directories)[0] / _FOLDER
+    return (usable or directories)[0] / IMPORT_NAME

@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 import structlog
 from msgspec.structs import replace
 
-from objstore.config.volumes import MINIO_NAME, REMOVING_NAME, volume_of
+from objstore.config.volumes import IMPORT_NAME, MINIO_NAME, REMOVING_NAME, volume_of
 from objstore.iam.state.principals import PrincipalIds
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError, OperationAborted, StorageFull, Unavailable
@@ -122,6 +122,8 @@ class BucketDirectories(Job):
             self._misnamed = await asyncio.to_thread(self._find_misnamed)
         rejected = dict.fromkeys(self._misnamed, "is not a valid bucket name")
         for folder, has_files in found.items():
+            if has_files and folder.name == IMPORT_NAME:
+                continue  # A store that was set aside is served from its own directory, which has this folder.
             if has_files:
                 rejected[folder] = "contains files, which are not served: upload them through S3"
             elif folder not in self._created:

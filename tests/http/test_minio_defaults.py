@@ -137,8 +137,9 @@ def test_empty_directories_become_buckets(tmp_path):
             (tmp_path / "during").mkdir()
             await until(exists)
             await until(is_removed)
-        for name in ("later", "files", "Not_Valid"):
+        for name in ("later", "files", "Not_Valid", "minio-import"):
             (tmp_path / name).mkdir()
+        (tmp_path / "minio-import" / "journal").write_text("of a store that was set aside")
         (tmp_path / "files" / "a.txt").write_text("kept")
         async with server(tmp_path) as web:
             names = ("later", "tracked", "before", "files")

@@ -98,6 +98,14 @@ def test_keys_keep_their_permissions_and_never_gain_any(server, run_import, tmp_
     assert result("bob") == "rejected"
 
 
+def test_the_summary_counts_in_the_singular(run_import, tmp_path):
+    export, empty = tmp_path / "iam.zip", tmp_path / "empty"
+    empty.mkdir()
+    write_export(export, {"users": {"alone": {"secretKey": "alone-secret"}}})
+    output = run_import(str(empty), "--iam", str(export)).output
+    assert "MinIO has 0 policies, 1 user, 0 groups and 0 service accounts." in output
+
+
 def test_a_later_export_takes_access_away(server, run_import, tmp_path):
     users = (
         "stays",

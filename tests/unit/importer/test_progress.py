@@ -54,5 +54,6 @@ def test_a_running_import_shows_its_rate_and_lag(server, s3, bucket, run_import,
     monkeypatch.setattr(importing, "_LOG_EVERY_TICKS", 1)
     outcome = run_import(f"{server.endpoint_url}/{bucket}")
     assert outcome.code == 0, outcome.output
-    line = r"^copying: 1 versions, 0 left \(0 B\), [1-9][\d.,]* \w+/s, \d+ s behind$"
+    line = r"^copying: 1 version, 0 left \(0 B\), [1-9][\d.,]* \w+/s, \d+ s behind$"
     assert re.search(line, outcome.output, re.MULTILINE), outcome.output
+    assert "Copied 1 version (" in outcome.output
