@@ -16,6 +16,8 @@ from pathlib import Path
 
 from tests.deploy.containers import Containers, base_archive, environment, podman, run, wait_until
 
+HOME = "/root"
+"""The directory in which the shell starts."""
 _STANDARD = ("systemd", "systemd-sysv", "dbus", "e2fsprogs")
 """What Debian's installer adds to the minimal root filesystem, as far as the tests need it."""
 _CONTAINERFILE = """\
@@ -84,7 +86,7 @@ class BootedDebian(ExitStack):
             self._name = containers.start(self._image, "sh", "-ec", _BOOT, options=options)
             wait_until(self._name, self._has_booted)
             self._shell = subprocess.Popen(
-                ["podman", "exec", "--interactive", "--workdir=/root", self._name, "bash"],
+                ["podman", "exec", "--interactive", f"--workdir={HOME}", self._name, "bash"],
                 env=environment(),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.booted_debian import BootedDebian, system_image
+from tests.deploy.booted_debian import HOME, BootedDebian, system_image
 from tests.deploy.containers import base_archive, built_image, built_package, podman, run
 from tests.kit import manual
 from tests.kit.clients.certificates import make_certificates
@@ -72,7 +72,7 @@ def test_the_procedures_of_the_manual_work(tmp_path) -> None:
     depends = run("dpkg-deb", "--field", package, "Depends").stdout.strip()
     tls = make_certificates(tmp_path)
     files = {package: package.name, tls.cert: "chain.pem", tls.key: "key.pem"}
-    options = ["--network=none", *(f"--volume={file}:/root/{to}:ro" for file, to in files.items())]
+    options = ["--network=none", *(f"--volume={file}:{HOME}/{to}:ro" for file, to in files.items())]
     settings, drop_in = "/etc/objstore/objstore.toml", "/etc/systemd/system/objstore.service.d"
     with BootedDebian(system_image(["sudo", depends]), options) as system:
         system.check("echo 'APT::Get::Assume-Yes true;' > /etc/apt/apt.conf.d/yes")

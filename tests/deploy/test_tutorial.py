@@ -196,11 +196,11 @@ def test_the_tutorial_leads_to_a_store_that_alerts_and_can_be_restored(tmp_path)
         # The upload to the other site fails, and a night passes. The backup on the local disk alone must not count.
         # After the repair, the timer's next backup ends the alert.
         server.check(AGE_BACKUP)
-        server.check("cp -p /etc/objstore/backup.env /root")
+        server.check("cp -p /etc/objstore/backup.env ~")
         server.check("echo RESTIC_PASSWORD=wrong >> /etc/objstore/backup.env")
         assert server.run("systemctl start objstore-backup")[0] != 0
         reader.expect_email("objstore is not healthy:", "overdue", "Health: degraded")
-        server.check("cp -p /root/backup.env /etc/objstore")
+        server.check("cp -p ~/backup.env /etc/objstore")
         server.check(MISS_A_NIGHT)
         reader.wait_until_healthy()
 
