@@ -159,7 +159,9 @@ HINTS: Final = (
     ),
 )
 _BY_SEGMENT: Final = {segment: hint for hint in HINTS for segment in hint.paths.split()}
-_OTHERWISE: Final = "See `objstore-node --help` instead, and docs/minio-differences.md for the operations that work"
+_OTHERWISE: Final = (
+    "See `objstore-node --help` instead, and docs/minio-differences.md for the operations that work"
+)
 _PREFIX: Final = "/minio/admin/v3/"
 _DISCARDING_PATHS: Final = frozenset(
     _PREFIX + name
