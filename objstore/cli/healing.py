@@ -19,7 +19,10 @@ def work_text(job: OtherJob) -> str:
     if job.progress:
         return f": {progress_text(job.progress)}"
     cause = ", last attempt blocked by an offline or full drive" if job.is_blocked else ""
-    return "" if job.left is None else f", {job.left} remaining{cause}"
+    if job.left is None:
+        return ""
+    left = counted(job.left, "partition") if job.name == "catalog-rebalance" else job.left
+    return f", {left} remaining{cause}"
 
 
 def progress_text(progress: HealProgress) -> str:

@@ -53,8 +53,12 @@ _WITHOUT_CONFIG: Final = (
     "If that file has a secret key or Vault for encrypted objects, add those settings as options."
 )
 _IMPORT_STEP: Final = (
-    "2. Put its root keys into SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY. "
-    "Then run, with the running store's URL and keys:"
+    "2. Put its root keys into SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY, and those of the running store into "
+    "DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY. Then run, with the running store's URL:"
+)
+_VERIFY_STEP: Final = (
+    "3. Repeat that with --verify in place of --no-delete. If the bucket was deleted, compare the output of `setup export` "
+    "for both stores, because quotas and some other settings are not copied."
 )
 _NEWER_STAYS: Final = (
     "Newer versions and delete markers in the running store stay current. To replace objects in a bucket without versioning, "
@@ -221,8 +225,9 @@ def _describe_import(
         # The journal of an earlier recovery would skip the versions that were deleted again.
         journal = dirs[0].absolute() / f"import-{name}.db"
         click.echo(f"   {suggest('import', source, no_delete=True, journal=journal, to='URL')}")
+    click.echo(_VERIFY_STEP)
     click.echo(
-        "3. Stop the temporary store. It holds only a copy of the backup, so you need not keep it."
+        "4. Stop the temporary store. It holds only a copy of the backup, so you need not keep it."
     )
     click.echo(_NEWER_STAYS)
 

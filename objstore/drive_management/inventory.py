@@ -208,7 +208,8 @@ class DriveInventory(Job):
 
     def is_healing(self, drive: KnownDrive) -> bool:
         """Return whether the contents of a drive are moving to other drives, or will without an operator."""
-        if drive.is_empty or (drive.absence is not None and drive.absence.obstacle):
+        # Until a drive has a mark, its catalog replicas are still to move, whatever keeps its shards from moving.
+        if drive.is_empty or (drive.mark and drive.absence is not None and drive.absence.obstacle):
             return False
         if self._is_irreplaceable(drive):
             return False

@@ -171,12 +171,9 @@ async def attempt(
             if isinstance(error, ObjstoreError) and is_unknown_method(error)
             else UNKNOWN
         )
-        failed.append(
-            Problem(
-                name=name,
-                text=f"{subject} could not be checked: {str(error) or 'no response in time'}",
-            )
-        )
+        # The transport cannot tell a read from a write, but a check changes nothing.
+        cause = str(error).replace(": the outcome is unknown", "") or "no response in time"
+        failed.append(Problem(name=name, text=f"{subject} could not be checked: {cause}"))
         return None
 
 

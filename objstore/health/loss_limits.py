@@ -241,10 +241,12 @@ def _anywhere(state: StoreState, *, is_complete: bool) -> Iterator[Quorum]:
     An acknowledged block survives as many nodes as its ring's tolerance, whichever drives of them it uses. A complete block has
     all its shards on different drives, and at most `m` of them on one node.
     """
-    # A drive leaves the ring only after its data has moved.
-    used = {m.drive for ring in state.rings for m in ring.members if not m.is_draining}
-    used.intersection_update(member.drive for member in state.rings[-1].members)
-    for ring in state.rings:
+    for age, ring in enumerate(state.rings):
+        # A block moves only to later rings. Without this, a ring for one surviving node would put its single copy on a lost one.
+        possible = state.rings[age if is_complete else 0 :]
+        used = {m.drive for each in possible for m in each.members if not m.is_draining}
+        # A drive leaves the ring only after its data has moved.
+        used.intersection_update(member.drive for member in state.rings[-1].members)
         active = [member for member in ring.members if not member.is_draining]
         has_nodes = len({state.places[member.drive].node for member in active}) > 1
         domains: dict[str, list[DriveId]] = {}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from typing import Final, Literal, TypeAlias
 
 import msgspec
@@ -118,13 +118,13 @@ class RedundancyHandler:
         return redundancy, all(count > 0 for _, count in kept), survey
 
 
-def line_of(safety: Redundancy) -> str:
-    """Return the last line of `cluster status`. Scripts wait for its exact text."""
+def line_of(safety: Redundancy, running: Collection[str] = ()) -> str:
+    """Return the last line of `cluster status`. Scripts wait for its exact text. `running` has the nodes that respond."""
     if safety.is_whole and safety.is_missing_some:
         return "Any one more machine can be lost, except that REDUCED_REDUNDANCY objects may become unreadable."
     if safety.is_whole:
         return "Any one machine can be lost."
-    if cause := _cause(safety):
+    if cause := _cause(safety, running):
         return f"The cluster cannot tolerate the loss of a node: {cause}"
     return (
         "If a node fails, all data stays readable, but some objects cannot be written: "
@@ -132,19 +132,19 @@ def line_of(safety: Redundancy) -> str:
     )
 
 
-def _cause(safety: Redundancy) -> str:
+def _cause(safety: Redundancy, running: Collection[str]) -> str:
     if safety.etcd_missing:
         missing = f"etcd is not running on {' and '.join(safety.etcd_missing)}"
         if safety.control_error:  # No node can join or be removed now.
             return f"{missing}, so it accepts no writes, and no node can take over from one that fails."
-        return (
-            f"{missing}, and would lose its majority with one more node. Start that node, or if it is permanently lost, "
-            "replace it or run `objstore-node cluster remove NODE`. A running node rejoins etcd by itself, or logs why it cannot."
-        )
+        step = "A running node rejoins etcd by itself, or logs why it cannot."
+        if not all(address in running for address in safety.etcd_missing):
+            step = f"Start that node, or if it is permanently lost, replace it or run `objstore-node cluster remove NODE`. {step}"
+        return f"{missing}, and would lose its majority with one more node. {step}"
     if safety.control_error:
         return f"failover needs etcd, which accepts no writes: {safety.control_error}"
     if safety.data_nodes == 1:
-        return "only one node stores data. Add nodes with `objstore-node cluster add`."
+        return "only one node stores data. Start further nodes with empty directories, and they join by themselves."
     if safety.data_nodes == _PAIR and not safety.catalogue:
         return "the catalog needs both data nodes. Add a third node or a witness, or start the one that is down."
     return _data_cause(safety)

@@ -84,7 +84,10 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
                     "Delete objects, or replace or retire those drives."
                 )
             return "Large objects cannot be written now: too few nodes have working drives and free space."
-        return line_of(safety)
+        return line_of(safety, self.running_nodes())
+
+    def running_nodes(self) -> set[str]:
+        return {view.address for view in self.nodes}.difference(offline_nodes(self))
 
 
 HEALTH: Final = Method[None, HealthReport]("cluster.health", 25.0)

@@ -12,12 +12,12 @@ from typing import Final
 
 import msgspec
 
-from objstore.health.diagnosis import UNRECOVERABLE
+from objstore.health.diagnosis import UNRECOVERABLE, Problem
 from objstore.health.report import HealthReport, offline_nodes
 from objstore.model.plural import counted
 from objstore.model.reports.fault_tolerance import FaultTolerance, LossLimit
 
-__all__ = ["SENTENCES", "next_step", "redundancy", "requests", "summary_lines"]
+__all__ = ["SENTENCES", "etcd_damage", "next_step", "redundancy", "requests", "summary_lines"]
 
 SENTENCES: Final = {
     "requests.work": "Reads and writes work.",
@@ -26,6 +26,9 @@ SENTENCES: Final = {
     "requests.no-changes": "Objects can be read and written, but buckets, users and keys cannot be changed.",
     "requests.no-writes": "Reads work, but some or all writes fail.",
     "requests.no-reads": "Some objects cannot be read or listed.",
+    "requests.unconfirmed": (
+        "Writes work. Some objects may be unreadable, but the server cannot tell until it has moved or repaired their data."
+    ),
     "requests.fail": "Some or all reads and writes fail.",
     "requests.no-server": "The server is stopped, starting or shutting down, so it serves no requests.",
     "requests.no-node": "None of the nodes that respond is ready, so requests fail.",
@@ -36,6 +39,7 @@ SENTENCES: Final = {
     "loss.recent": "If {what} fails, some requests can fail, and the writes of the last minute can be lost.",
     "loss.data": "If {what} fails, data can be lost.",
     "loss.exceeded": "Data may be lost unless the offline drives or nodes come back.",
+    "loss.starting": "Unknown until the nodes have started, because their drives count as offline until then.",
     "loss.full": "Unknown while drives are full.",
     "loss.gone": "Some data may be lost already, because too many of its drives were replaced or removed.",
     "step.server": "Start the server, or wait until it is ready.",
@@ -45,13 +49,18 @@ SENTENCES: Final = {
     ),
     "step.majority": (
         "Start the offline nodes or repair the network. Only if they are permanently lost, see what a recovery would do with "
-        "`objstore-node cluster recover --dry-run`."
+        "`objstore-node cluster recover {without} --dry-run`."
     ),
     "step.etcd": (
         "Fix the listed problem of etcd. If it has lost its majority and does not regain it within a few minutes, "
         "see what a recovery would do with `objstore-node cluster recover --dry-run`."
     ),
+    "step.etcd-damaged": (
+        "Most members of etcd are damaged, so waiting does not help. Keep all nodes running, "
+        "and see what a recovery would do with `objstore-node cluster recover --dry-run`."
+    ),
     "step.starting": "Wait for the nodes that are starting or shutting down. Their drives count as offline until they are ready.",
+    "step.one-node": "All data depends on one node. Unless you want that, start two more nodes with empty directories.",
     "step.drives": "Mount each offline drive again, or replace it if it has failed.",
     "step.many-drives": "Bring the offline drives back, and do not erase them: they may have the only copy of some data.",
     "step.space": "Delete objects, or add capacity.",
@@ -66,6 +75,8 @@ SENTENCES: Final = {
 _KINDS: Final = {"nodes": "node", "zones": "zone", "drives": "drive"}
 _EXCEPTIONS: Final = (UNRECOVERABLE, "catalogue", "master-keys", "rollback")
 """The problems that can make requests fail although enough drives and nodes are online."""
+_DAMAGED_MEMBER: Final = "etcd keeps exiting"
+_MEMBERS_MAX: Final = 5
 _OFFLINE_DRIVES: Final = re.compile(r"\d+ of \d+ [a-z ]+ offline")
 """The readiness notice `directories` counts the offline drives, and says which keys cannot be used during a failover."""
 
@@ -73,8 +84,8 @@ _OFFLINE_DRIVES: Final = re.compile(r"\d+ of \d+ [a-z ]+ offline")
 def summary_lines(report: HealthReport) -> Iterator[str]:
     yield f"Requests: {requests(report)}"
     yield f"Redundancy: {redundancy(report)}"
-    for note in report.fault_tolerance.notes if report.fault_tolerance else ():
-        yield f"  {note}"
+    if report.fault_tolerance and not etcd_damage(report):
+        yield from (f"  {note}" for note in report.fault_tolerance.notes)
     if step := next_step(report):
         yield f"Next step: {step}"
 
@@ -92,6 +103,9 @@ def requests(report: HealthReport) -> str:
     reads, writes = report.fault_tolerance.reads.drives, report.fault_tolerance.writes.drives
     if reads.count < 0:
         key = "fail" if writes.count < 0 else "no-reads"
+        is_bound = report.fault_tolerance.is_lower_bound and reads.limited_by == ("data",)
+        if key == "no-reads" and is_bound and not (absent or _has_offline_drives(report)):
+            key = "unconfirmed"
     elif writes.count < 0:
         key = "no-changes" if writes.limited_by == ("etcd",) else "no-writes"
     elif report.problem(*_EXCEPTIONS) or "cannot be" in _drive_notices(report):
@@ -108,6 +122,8 @@ def redundancy(report: HealthReport) -> str:
         return SENTENCES["unknown"]
     more = "more " if offline_nodes(report) or _has_offline_drives(report) else ""
     if tolerance.no_data_loss.drives.count < 0:
+        if _availability_step(report) in {"starting", "etcd-damaged"}:
+            return SENTENCES["loss.starting"]
         cause = "full" if report.problem("space") else "gone"
         return SENTENCES[f"loss.{'exceeded' if more else cause}"]
     safety = report.safety and msgspec.structs.replace(report.safety, is_writable=True)
@@ -145,11 +161,27 @@ def next_step(report: HealthReport) -> str:
     steps += ["space"] if report.problem("space") else []
     steps += ["damage"] if report.problem(UNRECOVERABLE) else []
     kept = report.fault_tolerance.no_data_loss.drives if report.fault_tolerance else None
-    if not steps and kept == LossLimit(-1, ("data",)):
-        steps = ["scrub"]
+    if not steps and report.health != "healthy":
+        steps += ["one-node"] if _has_shrunk_to_one_node(report) else []
+        steps += ["scrub"] if kept == LossLimit(-1, ("data",)) else []
     if not steps and report.health != "healthy":
         steps = [report.health if report.health in {"healing", "unknown"} else "problems"]
-    return " ".join(SENTENCES[f"step.{step}"] for step in steps)
+    without = " ".join(f"--without {address}" for address in offline_nodes(report))
+    return " ".join(SENTENCES[f"step.{step}"].format(without=without) for step in steps)
+
+
+def etcd_damage(report: HealthReport) -> list[Problem]:
+    """Return the problems of damaged etcd members, if all nodes respond and the other members are too few to replace them."""
+    found = [one for one in report.problems if _DAMAGED_MEMBER in one.text]
+    tolerated = max(1, (min(len(report.nodes), _MEMBERS_MAX) - 1) // 2)
+    is_majority = len({at for one in found for at in one.nodes}) > tolerated
+    return found if is_majority and not offline_nodes(report) else []
+
+
+def _has_shrunk_to_one_node(report: HealthReport) -> bool:
+    notes = report.fault_tolerance.notes if report.fault_tolerance else ()
+    is_lowered = any("lowers the redundancy" in note for note in notes)
+    return is_lowered and report.safety is not None and report.safety.data_nodes == 1
 
 
 def _availability_step(report: HealthReport) -> str:
@@ -157,6 +189,8 @@ def _availability_step(report: HealthReport) -> str:
     if offline := offline_nodes(report):
         is_majority_lost = 2 * len(offline) >= len(report.nodes) and report.problem("reads", "etcd")
         return "majority" if is_majority_lost else "nodes"
+    if etcd_damage(report):
+        return "etcd-damaged"
     if report.problem("etcd") and report.problem("writes", "state"):
         return "etcd"
     if report.nodes and report.problem("state"):

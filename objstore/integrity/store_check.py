@@ -126,6 +126,8 @@ class StoreCheck:
         counts = ", ".join(f"{self.partitions[kind]} {kind.value}" for kind in Agreement)
         yield f"catalog partitions by replica state: {counts}"
         yield from (f"  {finding}" for finding in self.findings[:_FINDINGS_SHOWN])
+        if len(self.findings) > _FINDINGS_SHOWN:
+            yield f"  and {len(self.findings) - _FINDINGS_SHOWN} more, which --json lists"
         yield from self.database_problems
         yield from self.unfinished
         yield from self.key_problems
@@ -140,7 +142,17 @@ class StoreCheck:
         if self.superseded:
             yield f"{SUPERSEDED_NOTE}: {len(self.superseded)}"
             yield from (f"  {name}" for name in self.superseded[:_FINDINGS_SHOWN])
+        yield f"Result: {self._verdict()}"
         yield from self._next_steps()
+
+    def _verdict(self) -> str:
+        if self.unreadable or self.more_unreadable:
+            return "Some objects are unreadable."
+        if not self.is_whole:
+            return "The check has found the problems that are listed above."
+        if self.partitions[Agreement.BEHIND]:
+            return "No damage was found. Replicas that are behind catch up by themselves while the server runs."
+        return "No damage was found."
 
     def _next_steps(self) -> Iterator[str]:
         if self.absence_step:

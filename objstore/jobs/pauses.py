@@ -85,7 +85,8 @@ class Pauses:
             return ""
         return (
             f"this store was restored from a backup, and these jobs are paused: {', '.join(self.paused)}. "
-            f"Check their rules and targets, then run `objstore-node job resume {' '.join(self.paused)}`"
+            "Leave them paused in a temporary store. "
+            f"Otherwise check their rules and targets, then run `objstore-node job resume {' '.join(self.paused)}`"
         )
 
     def gauge(self) -> Gauge:

@@ -285,5 +285,6 @@ def test_a_leaked_root_key_and_all_that_it_created_stop_working(terminal):
     assert [keys[0] for keys in left_behind if is_known(terminal, keys)] == []
     with pytest.raises(urllib.error.HTTPError, match="403"):
         http_get(f"{store.url(0)}/photos/2026/cat.jpg")
+    terminal.follow("rotating-secrets.md", "Check the data, and finish")
     assert exported(terminal) == before
     assert client(terminal, keys=gallery).get_object(**PHOTO)["Body"].read() == b"private"

@@ -19,7 +19,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import FeatureGate
-from objstore.cluster.nodes import ABSENT, DRAINED, STORAGE, record_node
+from objstore.cluster.nodes import ABSENT, DRAINED, REMOVED, STORAGE, record_node
 from objstore.cluster.ring_builder import ReplicaRule
 from objstore.cluster.stored_rings import BALANCED_RING, DATA_RINGS, read_rings
 from objstore.cluster.tolerance import store_drive_tolerance, store_tolerance
@@ -468,3 +468,33 @@ def test_claims_are_exact_if_all_locations_are_known_and_never_too_high(tmp_path
         *product(KINDS, (-1, 0, 1)),
         *product(["several shards on a node"], [True], [False, True]),
     }
+
+
+def test_the_survivor_of_three_nodes_serves_its_copies_while_they_are_rewritten(
+    tmp_path, monkeypatch
+):
+    for builder in (data_rings, layouts):
+        monkeypatch.setattr(builder, "DATA_PARTITIONS", PARTITIONS)
+
+    async def reads(drives_count):
+        async with SqliteControlStore(
+            tmp_path / f"{drives_count}.sqlite", on_fatal=print
+        ) as control:
+            store = Store(control, Random(0))
+            store.is_cluster, store.is_reduced, store.zones_count, store.voters = True, False, 1, []
+            for _ in range(3):
+                await store.add_node(drives_count)
+            await data_rings.update_ring(control, "node" if drives_count > 1 else None)
+            for node in ("n1", "n2"):
+                await store.record(node, out=REMOVED)
+            await data_rings.update_ring(control)
+            store.drives = {
+                drive: Room(100, drive) if place.node == "n0" else OfflineDrive(drive, "lost")
+                for drive, place in store.places.items()
+            }
+            report = await store.handler().report()
+        assert report.is_lower_bound
+        return report.reads.drives.count
+
+    assert asyncio.run(reads(1)) == 0
+    assert asyncio.run(reads(3)) == -1  # Erasure-coded objects are lost.

@@ -15,7 +15,7 @@ from objstore.config.text import decode, plain
 if TYPE_CHECKING:
     from xml.etree.ElementTree import Element
 
-__all__ = ["chosen_key", "create_key", "key_options", "print_key"]
+__all__ = ["chosen_key", "create_key", "key_options", "print_all_keys", "print_key"]
 
 _FILE_BYTES_MAX: Final = 4096
 
@@ -81,6 +81,23 @@ async def create_key(
             "This server version does not accept chosen credentials. Upgrade it, or omit --access-key and the secret key.",
         )
     print_key(created, {"user": user_name}, is_json=is_json, is_chosen=bool(chosen))
+
+
+async def print_all_keys(client: api.Client, *, is_json: bool) -> None:
+    """Print the keys of all users and accounts that the caller may list, sorted by their owner."""
+    found, after = [], ""
+    while True:
+        page = await api.get(client, api.ShownKeys, "access-keys", is_all="true", after=after)
+        found += page.keys
+        if not (after := page.next or ""):
+            break
+    found.sort(key=lambda one: (one.owner, one.kind, one.created or ""))
+    fields = ("owner", "owner_kind", "account_id", "kind", "status", "created", "access_key")
+    keys = [{name: getattr(one, name) for name in fields} for one in found]
+    lines = (f"{k.owner:<20} {k.kind:<16} {k.created or '-':<25} {k.access_key}" for k in found)
+    echo_response({"keys": keys, "is_partial": page.is_partial}, lines, is_json=is_json)
+    if page.is_partial:
+        echo("The list is incomplete, because you may not list all keys.", err=True)
 
 
 def print_key(

@@ -74,7 +74,8 @@ async def bucket_policy(
     else:
         echo_json((await client.bucket("GET", name, "policy")).decode())
         return
-    echo_response({"ok": True}, [], is_json=is_json)
+    lines = [f"Removed the policy of the bucket {name}."] if removes else []
+    echo_response({"ok": True}, lines, is_json=is_json)
 
 
 def _limit(text: str, parse: Callable[[str], int]) -> int | str:

@@ -122,7 +122,7 @@ async def administration(
             error.code != _UNKNOWN_KEY or any(map(is_in_use, settings.storage.dirs))
         )
         if url is not None or is_there or isinstance(error, TimeoutError):
-            raise _connection_error(served_at, error) from error
+            raise _connection_error(served_at, error, has_url=url is not None) from error
     else:
         if url is not None or not await _is_other_store(client, dirs):
             yield client
@@ -228,7 +228,9 @@ def _stores_in(dirs: Sequence[Path]) -> dict[Path, str]:
     return stores
 
 
-def _connection_error(url: str, error: Exception, source: str = "") -> StartupError:
+def _connection_error(
+    url: str, error: Exception, source: str = "", *, has_url: bool = False
+) -> StartupError:
     """Explain why a server could not be used. `source` names where the keys came from, and is empty for the root keys."""
     if next_step := tls_next_step(url, str(error)):
         return StartupError(f"{url} requires TLS", next_step=next_step)
@@ -244,9 +246,10 @@ def _connection_error(url: str, error: Exception, source: str = "") -> StartupEr
         step = "correct them or --url; for the root keys, pass --data without --profile, or unset the AWS_* variables"
         return KeysRejected(f"{url} did not accept the keys from {source}: {error}", next_step=step)
     if isinstance(error, RequestError):
+        endpoint = "" if has_url else "pass the server's S3 endpoint with --url, and "
         return KeysRejected(
             f"{url} did not accept the root credentials: {error}",
-            next_step="pass the server's S3 endpoint with --url, and check that --data or --config belong to that server. "
+            next_step=f"{endpoint}check that --data or --config belong to that server. "
             f"If it does not use the keys in {ROOT_KEYS_FILE}, set {_KEYS_IN_ENVIRONMENT}. "
             "After a rotation, remove the old keys from the environment and the settings",
         )

@@ -32,10 +32,12 @@ def admin_command(
     summary: str,
     *examples: str,
     reads: bool | Callable[[Mapping[str, Any]], bool] = False,
+    done: str = "",
 ) -> Callable[[Callable[Concatenate[AdminClient, P], Awaitable[int | None]]], click.Command]:
     """Return a decorator that registers a function as a command and passes it a client for the store.
 
     Every command has --json. A function that prints anything takes `is_json`; for the others, the output is `{"ok": true}`.
+    Without --json, they print `done`, with their parameters filled in.
     `reads` says whether the command only reads, always or for the given parameters. So does every --dry-run. On a stopped
     store, such a command changes and locks nothing (`objstore.drive_management.startup.read_only`).
     """
@@ -55,6 +57,8 @@ def admin_command(
             code = _run(work, data, is_reading=is_reading, **where)
             if reports_success and code == 0:
                 echo('{"ok": true}')
+            elif done and code == 0:
+                echo(done.format_map(given))
             return code
 
         text = with_examples(f"{summary}\n\n{_SHARED}", examples)

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 import click
 
 from objstore.cli.admin import api
-from objstore.cli.admin.access_keys import chosen_key, create_key, key_options
+from objstore.cli.admin.access_keys import chosen_key, create_key, key_options, print_all_keys
 from objstore.cli.admin.command import admin_command
 from objstore.cli.admin.policies import (
     all_policies,
@@ -177,6 +177,7 @@ def _fields(element: Element, **tags: str) -> dict[str, str]:
     "remove",
     "Delete a user, including the user's access keys and inline policies.",
     "user remove backup",
+    done="Removed the user {name} and its access keys.",
 )
 @click.argument("name")
 @yes_option
@@ -235,13 +236,28 @@ async def add_key(
 @admin_command(
     key,
     "list",
-    "List a user's access keys.\n\nName an OIDC user as `oidc:NAME`, and all of them as `oidc:*`.",
+    "List a user's access keys.\n\nName an OIDC user as `oidc:NAME`, and all of them as `oidc:*`. "
+    "--all prints the owner, the kind, the time of creation and the ID of each key.",
     "key list backup",
+    "key list --all",
     "key list 'oidc:*'",
     reads=True,
 )
-@click.argument("user_name", metavar="USER")
-async def list_keys(client: api.Client, user_name: str, *, is_json: bool) -> None:
+@click.argument("user_name", metavar="[USER]", required=False)
+@click.option(
+    "--all",
+    "is_all",
+    is_flag=True,
+    help="List the keys of all users and accounts, including service accounts.",
+)
+async def list_keys(
+    client: api.Client, user_name: str | None, *, is_all: bool, is_json: bool
+) -> None:
+    if is_all == (user_name is not None):
+        raise click.UsageError("Use either USER or --all.")
+    if user_name is None:
+        await print_all_keys(client, is_json=is_json)
+        return
     found = await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name)
     keys = [
         _fields(one, access_key="AccessKeyId", status="Status", created="CreateDate")
@@ -262,6 +278,7 @@ async def list_keys(client: api.Client, user_name: str, *, is_json: bool) -> Non
     "remove",
     "Delete an access key. It stops working immediately.",
     "key remove backup AKIA...",
+    done="Removed the access key {access_key} of {user_name}.",
 )
 @click.argument("user_name", metavar="USER")
 @click.argument("access_key", metavar="KEY")

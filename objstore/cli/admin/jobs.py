@@ -20,6 +20,9 @@ from objstore.cli.output import echo_response, suggest, with_store
 __all__ = ["job", "paused_note", "resume", "throttle"]
 
 _KINDS: Final = ("lifecycle", "replication", "notifications")
+_LAST_ATTEMPT: Final = (
+    "An error is that of the job's last attempt. If its cause is gone, the next attempt clears it."
+)
 
 
 job: Final = command_group(
@@ -56,6 +59,7 @@ async def list_jobs(client: api.Client, *, is_json: bool) -> None:
                 )
                 lines += _lines(part, **row)
     lines = (lines or ["No background work is in progress."]) + notes
+    lines += [_LAST_ATTEMPT] if any(row["state"] == "failing" for row in work) else []
     lines += [f"Node {node} did not respond, so its work is missing." for node in activity.silent]
     lines += ["The server is stopped, so no job advances."] if client.has_store_open else []
     with suppress(RequestError):  # The load needs its own permission.

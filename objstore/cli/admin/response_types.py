@@ -7,6 +7,7 @@ A field that is added to a released response needs a default, because commands a
 
 from __future__ import annotations
 
+from objstore.admin.access.access_keys import ShownKeys
 from objstore.admin.access.ldap import LdapPolicyChanged, LdapPolicyList, LdapTestResult
 from objstore.admin.access.shares import Shares, ShownShare
 from objstore.admin.buckets.change_feed import Changes

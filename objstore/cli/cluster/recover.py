@@ -183,5 +183,5 @@ def result_lines(report: RecoveryReport) -> Iterator[str]:
     elif report.changes_catalog:
         yield "The catalog was recovered. The surviving data has reduced redundancy, or none, until it is rebuilt:"
         yield "  1. Replace each lost node or drive with new directories, unless you have done that."
-        yield "  2. Run `objstore-node cluster check` to list the objects whose data is lost."
-        yield "  3. Run `objstore-node cluster wait`, which returns when the cluster can tolerate the loss of a node again."
+        yield "  2. Run `objstore-node cluster wait`, which returns when the cluster can tolerate the loss of a node again."
+        yield "  3. Run `objstore-node cluster check`, which reads all data and lists any object that is lost."

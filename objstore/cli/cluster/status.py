@@ -27,9 +27,10 @@ from objstore.health.diagnosis import PROBLEMS, Problem, attempt
 from objstore.health.fault_tolerance import FAULT_TOLERANCE
 from objstore.health.node_loss_verdict import SAFETY
 from objstore.health.report import HEALTH, HealthChecks, HealthReport
-from objstore.health.summary import summary_lines
+from objstore.health.summary import etcd_damage, summary_lines
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.model.errors import ObjstoreError
+from objstore.model.plural import counted
 from objstore.rpc.client import Client
 from objstore.rpc.router import is_unknown_method
 from objstore.service.buckets.policy_warnings import POLICY_WARNINGS, PolicyWarning
@@ -69,9 +70,13 @@ class ClusterStatus(HealthReport, frozen=True, kw_only=True):
         versions = {view.version for view in self.nodes if view.version}
         if len(versions) > 1:
             yield f"WARNING: nodes run different versions ({', '.join(sorted(versions))}). Finish the rolling upgrade."
-        for problem in self.problems:
+        # The consequences of a damaged etcd have remedies of their own, which would not help.
+        shown = etcd_damage(self) or self.problems
+        for problem in shown:
             where = f" {', '.join(problem.nodes)}" if problem.nodes else ""
             yield f"{'NOT READY' if problem.is_blocking else 'WARNING'}{where}: {problem.text}"
+        if hidden := len(self.problems) - len(shown):
+            yield f"Not shown until etcd is repaired: {counted(hidden, 'other problem')}, which --json lists."
         for warning in self.policy_warnings:
             yield from warning.lines()
         yield from space_lines(self.space)

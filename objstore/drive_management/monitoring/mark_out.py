@@ -42,6 +42,7 @@ from objstore.storage.free_space_reserve import default_reserve_bytes
 __all__ = ["DriveMarkOutJob"]
 
 _USAGE_S: Final = 2.0
+_TOO_FEW: Final = "the other drives are too few for the scheme {scheme.k}+{scheme.m}"
 _log = structlog.get_logger("objstore.drives")
 
 
@@ -117,11 +118,19 @@ class DriveMarkOutJob(Job):
         if not drive.is_node_up or not self._timer.is_stored:
             return absence
         if absence.offline_s < self.inventory.catalog_after_s:
-            return Absence(absence.offline_s)
+            return Absence(absence.offline_s, await self._lack_of_drives(drive))
         if drive.role == CATALOG_ROLE:  # It has no shards to wait for.
             await self._mark(drive.drive_id, OUT)
             return Absence(absence.offline_s)
         return await self._mark_data_drive(drive, absence)
+
+    async def _lack_of_drives(self, drive: KnownDrive) -> str:
+        """Return the obstacle that a count of the drives shows. It needs no new ring, so a short absence stays cheap."""
+        if drive.role == CATALOG_ROLE or not (ring := await newest_ring(self._control, DATA_RINGS)):
+            return ""
+        left = sum(one.role != CATALOG_ROLE and not one.has_failed for one in self.inventory.all())
+        scheme = schemes_of(ring).large
+        return _TOO_FEW.format(scheme=scheme) if left < scheme.width else ""
 
     async def _mark_data_drive(self, drive: KnownDrive, absence: Absence) -> Absence:
         if not drive.mark:
@@ -133,7 +142,7 @@ class DriveMarkOutJob(Job):
         except PlacementError as error:
             return Absence(absence.offline_s, error.message)
         if (scheme := schemes_of(before).large) != schemes_of(after).large:
-            obstacle = f"the other drives are too few for the scheme {scheme.k}+{scheme.m}"
+            obstacle = _TOO_FEW.format(scheme=scheme)
         else:
             obstacle = await self.lack_of_room(before, after)
         if not obstacle and 0 < self.inventory.out_after_s <= absence.offline_s:

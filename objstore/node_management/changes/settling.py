@@ -91,7 +91,7 @@ def _intolerance(status: HealthReport, safety: Redundancy) -> str:
     if safety.data_nodes == _PAIR:
         safety = msgspec.structs.replace(safety, is_writable=True)
     if not safety.is_whole:
-        return line_of(safety)
+        return line_of(safety, status.running_nodes())
     if status.fault_tolerance is not None and not status.fault_tolerance.is_reached:
         return "the cluster does not survive two losses yet; `objstore-node tolerance` shows what limits it"
     return ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,8 @@ from objstore.config.oidc import OidcSettings
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.setting_table import Kind, Scope
 from objstore.config.settings import Secret, UserSettings, build_settings, setting_rows
-from objstore.health.diagnosis import NodeCondition, problems_in, shared_settings
+from objstore.health.diagnosis import NodeCondition, attempt, problems_in, shared_settings
+from objstore.model.errors import Unavailable
 
 
 def condition(access="root", secret="the secret", **values):
@@ -92,3 +94,12 @@ def test_a_notice_names_only_the_nodes_that_have_its_cause():
     other = NodeCondition(notices=full.notices, remote_notices=("space",))
     assert [problem.nodes for problem in problems_in({"a": other, "b": full})] == [("b",)]
     assert [problem.nodes for problem in problems_in({"a": other})] == [()]
+
+
+def test_a_check_that_times_out_does_not_sound_like_a_write():
+    async def check():
+        raise Unavailable("the request timed out: the outcome is unknown", peer="n1")
+
+    failed = []
+    asyncio.run(attempt("the size", check, failed))
+    assert failed[0].text == "the size could not be checked: the request timed out (peer=n1)"

@@ -224,6 +224,8 @@ def test_the_loss_of_a_machine_is_too_much_where_etcd_lacks_one_already():
     safety = Redundancy(catalogue=1, data=1, etcd_missing=("10.0.0.2:9002",))
     assert not safety.is_whole
     assert "etcd is not running on 10.0.0.2:9002" in line_of(safety)
+    assert "Start that node" in line_of(safety, {"10.0.0.1:9002"})
+    assert "Start that node" not in line_of(safety, {"10.0.0.1:9002", "10.0.0.2:9002"})
 
 
 def test_no_node_can_be_lost_while_a_drive_is_rebuilt(play):

@@ -5,10 +5,13 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import objstore
+from objstore.cli.cluster.status import ClusterStatus
 from objstore.cluster.peers.peer import NodeView
+from objstore.etcd.node_role import _DAMAGED
 from objstore.health.diagnosis import Problem
 from objstore.health.node_loss_verdict import Redundancy
 from objstore.health.report import HealthReport, conclude
@@ -98,7 +101,8 @@ def test_requests_are_not_said_to_work_without_a_check_or_a_ready_node():
 
 def test_recovery_is_suggested_only_without_a_majority():
     assert "recover" not in next_step(report_of(1, 1, 0, 0, nodes=nodes("self", "alive", "down")))
-    assert "recover" in next_step(report_of(-1, 0, -1, -1, nodes=nodes("self", "down", "down")))
+    step = next_step(report_of(-1, 0, -1, -1, nodes=nodes("self", "down", "down")))
+    assert "recover --without n1 --without n2 --dry-run" in step
 
 
 def test_replacement_is_not_suggested_for_drives_that_may_have_the_only_copy():
@@ -125,6 +129,47 @@ def test_the_drives_of_starting_nodes_are_not_taken_for_failed_ones():
     for more, step in (((), "step.starting"), ((etcd,), "step.etcd")):
         report = report_of(-1, -1, -1, -1, ONE_OFFLINE, starting, *more, nodes=alive)
         assert next_step(report) == SENTENCES[step]
+
+
+@pytest.mark.parametrize(
+    ("states", "damaged", "is_the_cause"),
+    [
+        (("self", "alive", "alive"), ("n1", "n2"), True),
+        (("self", "alive", "alive"), ("n1",), False),
+        (("self", "alive", "alive", "down"), ("n1", "n2"), False),
+        (("self", *["alive"] * 4), ("n1", "n2"), False),
+        (("self", *["alive"] * 6), ("n1", "n2", "n3"), True),
+    ],
+)
+def test_a_damaged_majority_of_etcd_is_the_only_advice(states, damaged, is_the_cause):
+    starting = Problem(name="state", text="start the other nodes", nodes=damaged, is_blocking=True)
+    damage = Problem(name="etcd-member", text=_DAMAGED, nodes=damaged)
+    report = report_of(-1, -1, -1, -1, ONE_OFFLINE, starting, damage, nodes=nodes(*states))
+    text = "\n".join(ClusterStatus.of(report).lines())
+    assert "keeps exiting" in text
+    assert (next_step(report) == SENTENCES["step.etcd-damaged"]) == is_the_cause
+    assert ("5 other problems" in text) == ("start the other nodes" not in text) == is_the_cause
+    assert (redundancy(report) == SENTENCES["loss.starting"]) == ("down" not in states)
+
+
+def with_tolerance(report, **fields):
+    tolerance = msgspec.structs.replace(report.fault_tolerance, **fields)
+    return conclude(HealthReport(fault_tolerance=tolerance, safety=report.safety))
+
+
+def test_a_lower_bound_is_not_stated_as_a_fact():
+    removed = report_of(-1, -1, -1, 0)
+    assert requests(removed) == SENTENCES["requests.no-reads"]
+    moving = with_tolerance(removed, is_lower_bound=True)
+    assert requests(moving) == SENTENCES["requests.unconfirmed"]
+
+
+def test_the_last_node_of_a_cluster_asks_for_more():
+    alone = report_of(0, 0, 0, 0, safety=Redundancy(catalogue=0, data=0, data_nodes=1))
+    assert next_step(with_tolerance(alone, is_lower_bound=True)) == SENTENCES["step.healing"]
+    notes = ("The last change of nodes or scheme lowers the redundancy: ...",)
+    shrunk = with_tolerance(alone, is_lower_bound=True, notes=notes)
+    assert next_step(shrunk) == SENTENCES["step.one-node"]
 
 
 def test_the_console_has_the_same_words():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import json
 
 import click
 import pytest
@@ -63,3 +64,15 @@ def test_an_older_server_leaves_no_generated_key_behind(command, name, monkeypat
     assert (result.return_value, "Upgrade it" in result.stderr) == (1, True)
     assert command(f"key list {name}").stdout == before
     assert command(f"user remove {name}").return_value == 0
+
+
+def test_all_keys_are_listed_and_removals_are_confirmed(command):
+    key = json.loads(command("user add listed --json").stdout)["access_key"]
+    rows = [line.split() for line in command("key list --all").stdout.splitlines()]
+    assert ["listed", "iam", key] in [[*row[:2], row[-1]] for row in rows]
+    keys = json.loads(command("key list --all --json").stdout)["keys"]
+    assert [one["access_key"] for one in keys] == [row[-1] for row in rows]
+    assert (
+        command(f"key remove listed {key}").stdout == f"Removed the access key {key} of listed.\n"
+    )
+    assert command("user remove listed --json").stdout == '{"ok": true}\n'

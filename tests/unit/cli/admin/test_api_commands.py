@@ -12,6 +12,7 @@ from objstore.cli.admin import api
 from objstore.cli.admin.api_commands import _placement_lines
 from objstore.cli.admin.client import AdminClient
 from objstore.cli.admin.status import _status_lines
+from objstore.cli.healing import work_text
 from objstore.config.settings import build_settings
 from objstore.operating_system.clock import SystemClock
 from objstore.server.node import open_node
@@ -56,6 +57,8 @@ def test_status_and_placement_count_drives_and_name_the_redundancy() -> None:
         "  /b  OFFLINE: read-only",
         "Job gc is running, 3 remaining",
     ]
+    moving = api.decode(api.OtherJob, job | {"name": "catalog-rebalance"})
+    assert work_text(moving) == ", 3 partitions remaining"
     found = {"size": 1, "hash": "f", "partition": 7, "is_inline": False, "scheme": "4+2"}
     found |= {"blocks_count": 1, "blocks": []}
     lines = list(_placement_lines(api.decode(api.Explanation, found), {}))

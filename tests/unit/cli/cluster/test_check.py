@@ -38,5 +38,5 @@ def test_cluster_check_requests_every_page_of_every_partition_and_merges_the_fin
         "a /d: 3 shards verified, 0 missing, 1 damaged",
         "  damaged x: torn",
     ]
-    assert list(result.lines())[-2] == "  1 behind (a /d)"
+    assert list(result.lines())[-3] == "  1 behind (a /d)"
     assert not summary_of(result)["is_whole"]

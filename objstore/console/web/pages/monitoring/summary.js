@@ -6,6 +6,7 @@ import { t } from "../../texts.js";
 
 /** The problems that can make requests fail although enough drives and nodes are online. */
 const EXCEPTIONS = ["scrub", "catalogue", "master-keys", "rollback"];
+const MEMBERS_MAX = 5;
 const OFFLINE_DRIVES = /\d+ of \d+ [a-z ]+ offline/;
 
 /** @type {(report: Api.HealthReport, ...names: string[]) => boolean} */
@@ -24,13 +25,27 @@ const hasOfflineDrives = (report) => OFFLINE_DRIVES.test(driveNotices(report));
 const isServerDown = (report) => !report.nodes.length && has(report, "state");
 
 /** @param {Api.HealthReport} report */
+function isEtcdDamaged(report) {
+  const damaged = new Set(report.problems.flatMap((one) => (one.text.includes("etcd keeps exiting") ? one.nodes : [])));
+  return damaged.size > Math.max(1, (Math.min(report.nodes.length, MEMBERS_MAX) - 1) >> 1) && !offlineNodes(report).length;
+}
+
+/** @param {Api.HealthReport} report */
+const hasShrunkToOneNode = ({ safety, fault_tolerance }) =>
+  safety?.data_nodes === 1 && fault_tolerance?.notes.some((note) => note.includes("lowers the redundancy"));
+
+/** @param {Api.HealthReport} report */
 function requests(report) {
   if (isServerDown(report)) return t("summary.requests.no-server");
   const absent = new Set([...offlineNodes(report), ...report.problems.flatMap((one) => (one.is_blocking ? one.nodes : []))]);
   if (report.nodes.length && absent.size >= report.nodes.length) return t("summary.requests.no-node");
   if (!report.fault_tolerance) return t("summary.unknown");
   const [reads, writes] = [report.fault_tolerance.reads.drives, report.fault_tolerance.writes.drives];
-  if (reads.count < 0) return t(writes.count < 0 ? "summary.requests.fail" : "summary.requests.no-reads");
+  if (reads.count < 0 && writes.count < 0) return t("summary.requests.fail");
+  if (reads.count < 0) {
+    const isBound = report.fault_tolerance.is_lower_bound && reads.limited_by.join() === "data";
+    return t(isBound && !absent.size && !hasOfflineDrives(report) ? "summary.requests.unconfirmed" : "summary.requests.no-reads");
+  }
   if (writes.count < 0) {
     return t(writes.limited_by.join() === "etcd" ? "summary.requests.no-changes" : "summary.requests.no-writes");
   }
@@ -44,6 +59,8 @@ function redundancy(report) {
   const { no_data_loss: all, older_writes: older, reads, writes } = report.fault_tolerance;
   const [kept, keptOlder, readable, writable] = [all, older ?? all, reads, writes].map(({ drives }) => drives.count);
   const isDegraded = offlineNodes(report).length > 0 || hasOfflineDrives(report);
+  const isStarting = [t("summary.step.starting"), t("summary.step.etcd-damaged")].includes(availabilityStep(report) || "");
+  if (kept < 0 && isStarting) return t("summary.loss.starting");
   if (kept < 0 && isDegraded) return t("summary.loss.exceeded");
   if (kept < 0) return t(has(report, "space") ? "summary.loss.full" : "summary.loss.gone");
   const count = Math.max(1, Math.min(kept, readable, writable));
@@ -55,9 +72,11 @@ function redundancy(report) {
 
 /** @param {Api.HealthReport} report */
 function availabilityStep(report) {
-  const offline = offlineNodes(report).length;
-  const isMajorityLost = 2 * offline >= report.nodes.length && has(report, "reads", "etcd");
-  if (offline) return t(isMajorityLost ? "summary.step.majority" : "summary.step.nodes");
+  const offline = offlineNodes(report);
+  const isMajorityLost = 2 * offline.length >= report.nodes.length && has(report, "reads", "etcd");
+  const without = offline.map((address) => `--without ${address}`).join(" ");
+  if (offline.length) return isMajorityLost ? t("summary.step.majority", { without }) : t("summary.step.nodes");
+  if (isEtcdDamaged(report)) return t("summary.step.etcd-damaged");
   if (has(report, "etcd") && has(report, "writes", "state")) return t("summary.step.etcd");
   if (report.nodes.length && has(report, "state")) return t("summary.step.starting");
   return hasOfflineDrives(report) && t(has(report, "data", "reads") ? "summary.step.many-drives" : "summary.step.drives");
@@ -74,7 +93,9 @@ function nextStep(report) {
   ].filter(Boolean);
   if (steps.length || health === "healthy") return steps.join(" ");
   const kept = report.fault_tolerance?.no_data_loss.drives;
-  if (kept && kept.count < 0 && kept.limited_by.join() === "data") return t("summary.step.scrub");
+  if (hasShrunkToOneNode(report)) steps.push(t("summary.step.one-node"));
+  if (kept && kept.count < 0 && kept.limited_by.join() === "data") steps.push(t("summary.step.scrub"));
+  if (steps.length) return steps.join(" ");
   if (health === "healing") return t("summary.step.healing");
   return t(health === "unknown" ? "summary.step.unknown" : "summary.step.problems");
 }
