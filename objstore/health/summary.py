@@ -49,7 +49,7 @@ SENTENCES: Final = {
     ),
     "step.majority": (
         "Start the offline nodes or repair the network. Only if they are permanently lost, see what a recovery would do with "
-        "`objstore-node cluster recover {without} --dry-run`."
+        "`objstore-node cluster recover --without {without} --dry-run`."
     ),
     "step.etcd": (
         "Fix the listed problem of etcd. If it has lost its majority and does not regain it within a few minutes, "
@@ -166,7 +166,7 @@ def next_step(report: HealthReport) -> str:
         steps += ["scrub"] if kept == LossLimit(-1, ("data",)) else []
     if not steps and report.health != "healthy":
         steps = [report.health if report.health in {"healing", "unknown"} else "problems"]
-    without = " ".join(f"--without {address}" for address in offline_nodes(report))
+    without = " --without ".join(offline_nodes(report))
     return " ".join(SENTENCES[f"step.{step}"].format(without=without) for step in steps)
 
 

@@ -127,7 +127,7 @@ class StoreCheck:
         yield f"catalog partitions by replica state: {counts}"
         yield from (f"  {finding}" for finding in self.findings[:_FINDINGS_SHOWN])
         if len(self.findings) > _FINDINGS_SHOWN:
-            yield f"  and {len(self.findings) - _FINDINGS_SHOWN} more, which --json lists"
+            yield f"  and {len(self.findings) - _FINDINGS_SHOWN} more, which `check --json` lists"
         yield from self.database_problems
         yield from self.unfinished
         yield from self.key_problems

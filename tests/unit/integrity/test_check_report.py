@@ -44,7 +44,7 @@ def test_only_next_steps_follow_the_verdict(fields, verdict):
 
 
 @pytest.mark.parametrize(
-    ("count", "last"), [(20, "  finding"), (21, "  and 1 more, which --json lists")]
+    ("count", "last"), [(20, "  finding"), (21, "  and 1 more, which `check --json` lists")]
 )
 def test_a_shortened_list_says_so(count, last):
     assert list(StoreCheck([], findings=["finding"] * count).lines())[-2] == last

@@ -74,7 +74,7 @@ function redundancy(report) {
 function availabilityStep(report) {
   const offline = offlineNodes(report);
   const isMajorityLost = 2 * offline.length >= report.nodes.length && has(report, "reads", "etcd");
-  const without = offline.map((address) => `--without ${address}`).join(" ");
+  const without = offline.join(" --without ");
   if (offline.length) return isMajorityLost ? t("summary.step.majority", { without }) : t("summary.step.nodes");
   if (isEtcdDamaged(report)) return t("summary.step.etcd-damaged");
   if (has(report, "etcd") && has(report, "writes", "state")) return t("summary.step.etcd");
