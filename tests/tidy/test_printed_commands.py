@@ -66,7 +66,6 @@ MEANT_FOR = {
     # The text names the command: `make run`, or `job resume` in a value.
     ("cli/errors.py", "--address"): ("serve",),
     ("server/store_notices.py", "store_notices"): ("job resume",),
-    ("health/summary.py", "--without"): ("cluster recover",),
     # It follows the `import` command that it refers to.
     ("cli/restore.py", "_VERIFY_STEP"): IMPORT,
     # A command on a stopped store prints it.
