@@ -133,6 +133,8 @@ def test_no_drive_is_marked_out_if_the_scheme_needs_another_dead_one(folder):
     with Store(folder, nodes=1, drives=7) as store:
         store.begin()
         store.leave_out(0, *(paths := store.directories(0)[:2]))
+        # The obstacle is reported before the first mark.
+        wait_until(lambda: all(store.drive(path)["mark"] for path in paths))
         store.wait_for("too few for the scheme 4+2", *paths)
         assert [store.drive(path)["mark"] for path in paths] == ["catalog"] * 2
 
