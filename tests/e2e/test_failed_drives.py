@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
+import time
 from urllib.parse import urlencode
 
 import pytest
@@ -133,10 +135,13 @@ def test_no_drive_is_marked_out_if_the_scheme_needs_another_dead_one(folder):
     with Store(folder, nodes=1, drives=7) as store:
         store.begin()
         store.leave_out(0, *(paths := store.directories(0)[:2]))
-        # The obstacle is reported before the first mark.
-        wait_until(lambda: all(store.drive(path)["mark"] for path in paths))
+        # The obstacle is reported at once. With this delay, the first mark shows that `drive_out_after_s` has passed.
+        wait_until(lambda: all(store.drive(path)["mark"] for path in paths), store.log_tails)
+        # The job decides on the mark `out` after it has written that mark, and again every 0.25 s. A denial leaves no trace.
+        time.sleep(2)
         store.wait_for("too few for the scheme 4+2", *paths)
         assert [store.drive(path)["mark"] for path in paths] == ["catalog"] * 2
+        assert re.findall(r"drive_marked .* mark=(\w+)", store.log(0)) == ["catalog"] * 2
 
 
 def test_a_drive_that_returns_or_is_replaced_gets_data_again(folder):
