@@ -62,7 +62,7 @@ from objstore.etcd.member.program import NO_ETCD, EtcdProgram, find_program
 from objstore.etcd.member.version_check import running_versions
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
 from objstore.etcd.removal import node_address
-from objstore.health.diagnosis import Problem
+from objstore.health.diagnosis import DAMAGED_ETCD_MEMBER, Problem
 from objstore.model.errors import (
     ControlStoreUnfit,
     InvariantError,
@@ -89,8 +89,8 @@ _ADMISSION_S: Final = 30.0
 _ADMISSION_POLL_S: Final = 0.1
 """How often that wait reads the node's record from the mirror."""
 _DAMAGED: Final = (
-    "etcd keeps exiting, so its data seems damaged: see `etcd_ended` in the log. The member is replaced when the others have a "
-    "majority. If most members are damaged, run `objstore-node cluster recover`"
+    f"{DAMAGED_ETCD_MEMBER}, so its data seems damaged: see `etcd_ended` in the log. The member is replaced when the others "
+    "have a majority. If most members are damaged, run `objstore-node cluster recover`"
 )
 _FOREIGN: Final = (
     "nodes of another cluster run at this cluster's addresses, and `objstore-node cluster status` lists them as refused. "

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from objstore.cluster.peers.peers import Peers
 
 __all__ = [
+    "DAMAGED_ETCD_MEMBER",
     "DRIVE_HEALING",
     "LINKS",
     "NODE_CHECK_S",
@@ -45,6 +46,8 @@ __all__ = [
 T = TypeVar("T")
 Severity: TypeAlias = Literal["skipped", "unknown", "warning", "error", "loss", "outage"]
 
+DAMAGED_ETCD_MEMBER: Final = "etcd keeps exiting"
+"""The phrase that identifies a damaged etcd member in a node's notice. It is a wire format, because a notice is only text."""
 DRIVE_HEALING: Final = "drive-healing"
 """The name of a drive's problem while its contents are moving, or will move without an operator."""
 LINKS: Final = "links"

@@ -24,7 +24,7 @@ from objstore.cluster.tolerance import (
     store_drive_tolerance,
     store_tolerance,
 )
-from objstore.health.layout_change_drawbacks import last_change_drawbacks
+from objstore.health.layout_change_drawbacks import Drawbacks, assess_last_change
 from objstore.health.loss_limits import Block, StoreState, Voters, loss_limits
 from objstore.jobs.healing.rebuild import marked_for_rebuild
 from objstore.model.drive_roles import is_catalog_drive
@@ -151,9 +151,9 @@ class ToleranceHandler:
         scheme = schemes_of(ring).of_class(is_reduced=self.is_reduced)
         lowest = min((of.nodes or of.drives).count for of in (no_data_loss, reads, writes))
         tolerance = await read_tolerance(self.control)
-        drawbacks: Sequence[str] = ()
+        drawbacks = Drawbacks()
         if self.domain == "nodes" and not only_drives:
-            drawbacks = await last_change_drawbacks(
+            drawbacks = await assess_last_change(
                 self.control, await read_rings(self.control, DATA_RINGS)
             )
         return FaultTolerance(
@@ -171,8 +171,9 @@ class ToleranceHandler:
                 *_quorum_notes(no_data_loss.drives),
                 *(() if only_drives else await asyncio.to_thread(_goal_notes, ring)),
                 *_drive_notes(ring),
-                *drawbacks,
+                *drawbacks.warnings,
             ),
+            is_redundancy_lowered=drawbacks.is_redundancy_lowered,
         )
 
     def _blocks(

@@ -14,7 +14,7 @@ from objstore.placement import Ring, count_nodes
 from objstore.replication.quorums import stored_schemes
 from objstore.replication.survival import catalog_drawbacks, data_drawbacks, space_drawback
 
-__all__ = ["Rings", "last_change_drawbacks", "planned_drawbacks"]
+__all__ = ["Drawbacks", "Rings", "assess_last_change", "last_change_drawbacks", "planned_drawbacks"]
 
 _PAIR: Final = 2
 
@@ -24,6 +24,13 @@ class Rings(NamedTuple):
 
     data: Ring
     catalog: Ring | None
+
+
+class Drawbacks(NamedTuple):
+    """The warnings about a change of layout, and whether one of them is about lost redundancy."""
+
+    warnings: tuple[str, ...] = ()
+    is_redundancy_lowered: bool = False
 
 
 def planned_drawbacks(before: Rings, after: Rings) -> Iterator[str]:
@@ -37,6 +44,10 @@ def planned_drawbacks(before: Rings, after: Rings) -> Iterator[str]:
 
 
 async def last_change_drawbacks(control: ControlStore, data_rings: Mapping[int, Ring]) -> list[str]:
+    return list((await assess_last_change(control, data_rings)).warnings)
+
+
+async def assess_last_change(control: ControlStore, data_rings: Mapping[int, Ring]) -> Drawbacks:
     """Describe the drawbacks of a cluster's last change of scheme, which a node can cause just by joining.
 
     They are reported until the data has moved. A cluster of two data nodes keeps reporting them, because it is rarely meant to
@@ -51,7 +62,7 @@ async def last_change_drawbacks(control: ControlStore, data_rings: Mapping[int, 
             catalog = catalog_rings[max(catalog_rings)]
             old_catalog = _before_last_change(catalog_rings, lambda ring: ring.width)
     if old_data is data:
-        return []
+        return Drawbacks()
     before, after = Rings(old_data, old_catalog), Rings(data, catalog)
     found = []
     if lost := await asyncio.to_thread(_lost_protection, before, after):
@@ -60,7 +71,7 @@ async def last_change_drawbacks(control: ControlStore, data_rings: Mapping[int, 
         )
     if space := space_drawback(old_data, data):
         found.append(f"The last change of nodes or scheme needs more space: {space}.")
-    return found
+    return Drawbacks(tuple(found), is_redundancy_lowered=bool(lost))
 
 
 def _is_drain_undone(data_rings: Mapping[int, Ring]) -> bool:

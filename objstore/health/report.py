@@ -19,7 +19,16 @@ from objstore.model.plural import counted
 from objstore.model.reports.fault_tolerance import COMPONENTS, FaultTolerance
 from objstore.rpc.method import Method
 
-__all__ = ["HEALTH", "Health", "HealthChecks", "HealthReport", "conclude", "offline_nodes"]
+__all__ = [
+    "HEALTH",
+    "Health",
+    "HealthChecks",
+    "HealthReport",
+    "HealthSummary",
+    "SummarySentence",
+    "conclude",
+    "offline_nodes",
+]
 
 T = TypeVar("T")
 Health: TypeAlias = Literal["healthy", "healing", "unknown", "degraded", "failing"]
@@ -34,6 +43,28 @@ _FAILING: Final = {
 _OFFLINE_OR_FULL: Final = (
     "too many drives are full or offline to confirm that all acknowledged writes are present in {}"
 )
+
+
+class SummarySentence(msgspec.Struct, frozen=True):
+    """One sentence of a health summary, as a key and values, so that a client can translate it."""
+
+    key: str
+    """Identifies the sentence, such as `requests.work`. A later release can add keys."""
+    counts: Mapping[str, int] = {}
+    """The numbers of failing `nodes`, `zones` or `drives` that the sentence is about. A brief report has only `drives`."""
+    is_additional: bool = False
+    """These failures are in addition to drives or nodes that are offline now."""
+    nodes: tuple[str, ...] = ()
+    """The addresses of the nodes that the sentence names."""
+
+
+class HealthSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """The sentences of the lines `Requests`, `Redundancy` and `Next step` that `status` prints."""
+
+    requests: Sequence[SummarySentence]
+    redundancy: Sequence[SummarySentence]
+    next_step: Sequence[SummarySentence]
+    """Empty for a healthy store."""
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +84,8 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
     etcd_versions: Mapping[str, str] = {}
     """By node address."""
     backup: BackupStatus | None = None
+    summary: HealthSummary | None = None
+    """Follows from the other fields. Null if the node is still starting or runs an older release."""
 
     def problem(self, *names: str) -> Problem | None:
         return next((one for one in self.problems if one.name in names), None)

@@ -1,23 +1,25 @@
 """The summary of a health report in sentences: which requests work, what the next failure would cost, and what to do. Pure.
 
-The console builds the same sentences in `console/web/pages/monitoring/summary.js`, so that it can translate them. A test compares
-the two.
+`summarize` chooses the sentences by their keys. The commands print them in English, and the console translates them.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 import msgspec
 
-from objstore.health.diagnosis import UNRECOVERABLE, Problem
-from objstore.health.report import HealthReport, offline_nodes
+from objstore.drive_management.monitoring.readiness_messages import (
+    reports_failing_requests,
+    reports_offline_drives,
+)
+from objstore.health.diagnosis import DAMAGED_ETCD_MEMBER, UNRECOVERABLE, Problem
+from objstore.health.report import HealthReport, HealthSummary, SummarySentence, offline_nodes
 from objstore.model.plural import counted
 from objstore.model.reports.fault_tolerance import FaultTolerance, LossLimit
 
-__all__ = ["SENTENCES", "etcd_damage", "next_step", "redundancy", "requests", "summary_lines"]
+__all__ = ["SENTENCES", "etcd_damage", "in_english", "summarize", "summary_lines"]
 
 SENTENCES: Final = {
     "requests.work": "Reads and writes work.",
@@ -75,31 +77,47 @@ SENTENCES: Final = {
 _KINDS: Final = {"nodes": "node", "zones": "zone", "drives": "drive"}
 _EXCEPTIONS: Final = (UNRECOVERABLE, "catalogue", "master-keys", "rollback")
 """The problems that can make requests fail although enough drives and nodes are online."""
-_DAMAGED_MEMBER: Final = "etcd keeps exiting"
 _MEMBERS_MAX: Final = 5
-_OFFLINE_DRIVES: Final = re.compile(r"\d+ of \d+ [a-z ]+ offline")
-"""The readiness notice `directories` counts the offline drives, and says which keys cannot be used during a failover."""
+
+
+def summarize(report: HealthReport) -> HealthSummary:
+    return HealthSummary(
+        requests=[SummarySentence(_requests(report))],
+        redundancy=_redundancy(report),
+        next_step=_next_step(report),
+    )
 
 
 def summary_lines(report: HealthReport) -> Iterator[str]:
-    yield f"Requests: {requests(report)}"
-    yield f"Redundancy: {redundancy(report)}"
+    """Yield the lines that the commands print. They do not use `report.summary`, because an older node sends none."""
+    summary = summarize(report)
+    yield f"Requests: {in_english(summary.requests)}"
+    yield f"Redundancy: {in_english(summary.redundancy)}"
     if report.fault_tolerance and not etcd_damage(report):
         yield from (f"  {note}" for note in report.fault_tolerance.notes)
-    if step := next_step(report):
-        yield f"Next step: {step}"
+    if summary.next_step:
+        yield f"Next step: {in_english(summary.next_step)}"
 
 
-def requests(report: HealthReport) -> str:
-    """Say which requests work now."""
+def in_english(sentences: Iterable[SummarySentence]) -> str:
+    texts = []
+    for one in sentences:
+        more = "more " if one.is_additional else ""
+        what = " or ".join(counted(n, more + _KINDS[kind]) for kind, n in one.counts.items())
+        texts.append(SENTENCES[one.key].format(what=what, without=" --without ".join(one.nodes)))
+    return " ".join(texts)
+
+
+def _requests(report: HealthReport) -> str:
+    """Return the key of the sentence that says which requests work now."""
     if _is_server_down(report):
-        return SENTENCES["requests.no-server"]
+        return "requests.no-server"
     absent = {at for one in report.problems if one.is_blocking for at in one.nodes}
     absent.update(offline_nodes(report))
     if report.nodes and len(absent) >= len(report.nodes):
-        return SENTENCES["requests.no-node"]
+        return "requests.no-node"
     if report.fault_tolerance is None:
-        return SENTENCES["unknown"]
+        return "unknown"
     reads, writes = report.fault_tolerance.reads.drives, report.fault_tolerance.writes.drives
     if reads.count < 0:
         key = "fail" if writes.count < 0 else "no-reads"
@@ -108,36 +126,36 @@ def requests(report: HealthReport) -> str:
             key = "unconfirmed"
     elif writes.count < 0:
         key = "no-changes" if writes.limited_by == ("etcd",) else "no-writes"
-    elif report.problem(*_EXCEPTIONS) or "cannot be" in _drive_notices(report):
+    elif report.problem(*_EXCEPTIONS) or reports_failing_requests(_drive_notices(report)):
         key = "exceptions"
     else:
         key = "some-nodes" if absent else "work"
-    return SENTENCES[f"requests.{key}"]
+    return f"requests.{key}"
 
 
-def redundancy(report: HealthReport) -> str:
+def _redundancy(report: HealthReport) -> list[SummarySentence]:
     """Say how many further failures the store survives, or what the next one would cost."""
     tolerance = report.fault_tolerance
     if tolerance is None:
-        return SENTENCES["unknown"]
-    more = "more " if offline_nodes(report) or _has_offline_drives(report) else ""
+        return [SummarySentence("unknown")]
+    is_degraded = bool(offline_nodes(report)) or _has_offline_drives(report)
     if tolerance.no_data_loss.drives.count < 0:
         if _availability_step(report) in {"starting", "etcd-damaged"}:
-            return SENTENCES["loss.starting"]
+            return [SummarySentence("loss.starting")]
         cause = "full" if report.problem("space") else "gone"
-        return SENTENCES[f"loss.{'exceeded' if more else cause}"]
+        return [SummarySentence(f"loss.{'exceeded' if is_degraded else cause}")]
     safety = report.safety and msgspec.structs.replace(report.safety, is_writable=True)
-    subjects: dict[str, list[str]] = {}
-    for kind, noun in _KINDS.items():
+    outcomes: dict[str, dict[str, int]] = {}
+    for kind in _KINDS:
         if getattr(tolerance.reads, kind):
             # The verdict on the loss of a node is stricter than the limits while a drive is rebuilt or etcd lacks a member.
             is_hindered = kind != "drives" and safety is not None and not safety.is_whole
             outcome, count = _outcome(tolerance, kind, is_hindered=is_hindered)
-            subjects.setdefault(outcome, []).append(counted(count, more + noun))
-    return " ".join(
-        SENTENCES[f"loss.{outcome}"].format(what=" or ".join(what))
-        for outcome, what in subjects.items()
-    )
+            outcomes.setdefault(outcome, {})[kind] = count
+    return [
+        SummarySentence(f"loss.{outcome}", counts, is_additional=is_degraded)
+        for outcome, counts in outcomes.items()
+    ]
 
 
 def _outcome(tolerance: FaultTolerance, kind: str, *, is_hindered: bool) -> tuple[str, int]:
@@ -154,7 +172,7 @@ def _outcome(tolerance: FaultTolerance, kind: str, *, is_hindered: bool) -> tupl
     return ("writes", 1) if writes < 1 else ("survived", min(kept, reads, writes))
 
 
-def next_step(report: HealthReport) -> str:
+def _next_step(report: HealthReport) -> list[SummarySentence]:
     """Say what the operator should do first. Empty for a healthy store."""
     steps = ["server"] if _is_server_down(report) else []
     steps += [step] if (step := _availability_step(report)) else []
@@ -166,21 +184,23 @@ def next_step(report: HealthReport) -> str:
         steps += ["scrub"] if kept == LossLimit(-1, ("data",)) else []
     if not steps and report.health != "healthy":
         steps = [report.health if report.health in {"healing", "unknown"} else "problems"]
-    without = " --without ".join(offline_nodes(report))
-    return " ".join(SENTENCES[f"step.{step}"].format(without=without) for step in steps)
+    offline = tuple(offline_nodes(report))
+    return [
+        SummarySentence(f"step.{step}", nodes=offline if step == "majority" else ())
+        for step in steps
+    ]
 
 
 def etcd_damage(report: HealthReport) -> list[Problem]:
     """Return the problems of damaged etcd members, if all nodes respond and the other members are too few to replace them."""
-    found = [one for one in report.problems if _DAMAGED_MEMBER in one.text]
+    found = [one for one in report.problems if DAMAGED_ETCD_MEMBER in one.text]
     tolerated = max(1, (min(len(report.nodes), _MEMBERS_MAX) - 1) // 2)
     is_majority = len({at for one in found for at in one.nodes}) > tolerated
     return found if is_majority and not offline_nodes(report) else []
 
 
 def _has_shrunk_to_one_node(report: HealthReport) -> bool:
-    notes = report.fault_tolerance.notes if report.fault_tolerance else ()
-    is_lowered = any("lowers the redundancy" in note for note in notes)
+    is_lowered = report.fault_tolerance is not None and report.fault_tolerance.is_redundancy_lowered
     return is_lowered and report.safety is not None and report.safety.data_nodes == 1
 
 
@@ -205,7 +225,7 @@ def _is_server_down(report: HealthReport) -> bool:
 
 
 def _has_offline_drives(report: HealthReport) -> bool:
-    return _OFFLINE_DRIVES.search(_drive_notices(report)) is not None
+    return reports_offline_drives(_drive_notices(report))
 
 
 def _drive_notices(report: HealthReport) -> str:

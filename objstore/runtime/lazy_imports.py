@@ -80,6 +80,7 @@ MAIN_PROCESS_MODULES: Final = (
     "objstore.integrity.scrub.run",
     "objstore.integrity.scrub.search",
     "objstore.health.report",
+    "objstore.health.summary",
     "objstore.health.voter_survey",
     "objstore.observability.endpoints",
     "objstore.outbound.senders.amqp",

@@ -10,6 +10,8 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from objstore.health.backups import RECORD_BACKUP, RECORD_RESULT, BackupMonitor
 from objstore.health.diagnosis import NODE_CHECK_S, Problem, no_response
 from objstore.integrity.scrub.service import Scrub
@@ -77,6 +79,8 @@ class HealthMonitor(Job):
 
     async def report(self, *, is_brief: bool = False) -> HealthReport:
         """A brief report has the same verdict and problems, and omits the costly details."""
+        from objstore.health.summary import summarize  # noqa: PLC0415 - a standalone server loads it after the start
+
         checks = self._backend.health_checks(self._readiness)
         if is_brief:
             tolerance = partial(self._backend.tolerance_handler().report, only_drives=True)
@@ -92,7 +96,7 @@ class HealthMonitor(Job):
         begun_s, report = monotonic(), await checks.report()
         if begun_s >= self._health_at_s:  # A slow report must not replace a newer one.
             self._health, self._health_at_s = report.health, begun_s
-        return report
+        return msgspec.structs.replace(report, summary=summarize(report))
 
     async def work(self) -> JobState:
         await self.report(is_brief=True)

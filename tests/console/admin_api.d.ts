@@ -308,6 +308,7 @@ declare namespace Api {
     data: string | null;
     older_writes: LossLimits | null;
     drive_tolerance: number;
+    is_redundancy_lowered: boolean;
   };
   type FeatureLevel = {
     level: number;
@@ -383,9 +384,15 @@ declare namespace Api {
     healing: HealingStatus | null;
     etcd_versions: Record<string, string>;
     backup: BackupStatus | null;
+    summary: HealthSummary | null;
   };
   type HealthRequest = {
     is_brief?: boolean;
+  };
+  type HealthSummary = {
+    requests: Array<SummarySentence>;
+    redundancy: Array<SummarySentence>;
+    next_step: Array<SummarySentence>;
   };
   type History = {
     step_s: number;
@@ -1246,6 +1253,12 @@ declare namespace Api {
     time_percent: number;
     wait_ms: number;
     rejected_per_s: number;
+  };
+  type SummarySentence = {
+    key: string;
+    counts: Record<string, number>;
+    is_additional: boolean;
+    nodes: Array<string>;
   };
   type TableColumn = {
     id: number;

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 
+import msgspec
 import pytest
 
 from objstore.cli.main import SECTIONS
+from objstore.health.report import SummarySentence
 from tests.console.conftest import root_cookies, running_console, sign_in, watched
 from tests.console.controls import control, text, wait_for_rows
 from tests.console.test_appearance import COVERED_CONTROLS
@@ -107,6 +109,31 @@ def test_the_snapshots_page_summarizes_buckets_and_links_to_them(go, console, s3
     page.get_by_text("before-deletion").wait_for()
 
 
+def sentence(key, **values):
+    return msgspec.to_builtins(SummarySentence(key, **values))
+
+
+def test_the_summary_is_translated_from_the_keys_that_the_server_sends(go, page):
+    go("overview").get_by_text("Requests: Reads and writes work.").wait_for()
+    page.get_by_text("Redundancy: If 1 drive fails, data can be lost.").wait_for()
+    report = {"health": "degraded", "problems": [], "nodes": [], "fault_tolerance": None}
+    report["summary"] = {
+        "requests": [sentence("requests.of-a-later-release")],
+        "redundancy": [sentence("loss.survived", counts={"drives": 2}, is_additional=True)],
+        "next_step": [sentence("step.majority", nodes=("a:1", "b:1")), sentence("step.space")],
+    }
+    page.route("**/api/v1/health?*", lambda route: route.fulfill(json=report))
+    page.get_by_role("button", name="Refresh").click()
+    page.get_by_text("The store survives the loss of 2 more drives.").wait_for()
+    page.get_by_text("--without a:1 --without b:1 --dry-run`. Delete objects").wait_for()
+    assert not page.get_by_text("Requests:").count()
+    del report["summary"]  # A node of release 0.5.0 sends none.
+    report["health"] = "healing"
+    page.get_by_role("button", name="Refresh").click()
+    page.locator(".figure", has_text="Healing").wait_for()
+    assert not page.get_by_text("Redundancy:").count()
+
+
 def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
     """The shared server has one drive and cannot rebuild, so the job's status is added to its response."""
     progress = {"is_counting": False, "percent": 40, "bytes_left": 3 * 2**30, "left_s": 120}
@@ -121,6 +148,7 @@ def test_a_rebuild_shows_its_progress_and_is_not_called_healthy(go, page):
     activity = {"jobs": [job], "other_jobs": [], "silent": []}
     page.route("**/api/v1/activity", lambda route: route.fulfill(json=activity))
     report = {"health": "healing", "problems": [], "nodes": [], "fault_tolerance": None}
+    report["summary"] = {"requests": [], "redundancy": [], "next_step": [sentence("step.healing")]}
     page.route("**/api/v1/health?*", lambda route: route.fulfill(json=report))
     for place, landmark in (("cluster", "find-key"), ("overview", "overview.connection")):
         go(place).get_by_role("heading", name=text(landmark)).wait_for()

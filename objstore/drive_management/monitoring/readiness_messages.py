@@ -3,12 +3,16 @@
 If nothing can be stored or nothing can be read, the node is not ready and load balancers route elsewhere. If only some requests
 fail, the node stays ready and tells the operator which requests fail. Directories are counted but not named, because the
 endpoint is public; the log has their names.
+
+The health report gets these messages as text, also from nodes of other releases. `reports_offline_drives` and
+`reports_failing_requests` recognize the phrases that the messages are built from.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from objstore.model.objects import Scheme
 from objstore.model.plural import counted
@@ -19,7 +23,18 @@ from objstore.replication.scheme import (
     write_quorum,
 )
 
-__all__ = ["Availability", "degraded_state", "unavailable_reason"]
+__all__ = [
+    "Availability",
+    "degraded_state",
+    "offline_in_cluster",
+    "reports_failing_requests",
+    "reports_offline_drives",
+    "unavailable_reason",
+]
+
+_OFFLINE: Final = "{count} of {drives} offline"
+_UNREADABLE: Final = "cannot be read"
+_UNWRITABLE: Final = "cannot be written"
 
 
 class Availability(NamedTuple):
@@ -52,13 +67,24 @@ class Availability(NamedTuple):
         if not (self.offline or self.catalog_offline):
             full = f", and {counted(self.full, 'drive')} ran out of space" if self.full else ""
             return f"no drive is offline, but some catalog partitions have no leader{full}"
-        text = f"{self.offline} of {self.directories} directories offline"
+        text = _OFFLINE.format(count=self.offline, drives=f"{self.directories} directories")
         if not self.catalog_offline:
             return text
-        catalog = (
-            f"{self.catalog_offline} of {counted(self.catalog_drives, 'catalog drive')} offline"
-        )
+        drives = counted(self.catalog_drives, "catalog drive")
+        catalog = _OFFLINE.format(count=self.catalog_offline, drives=drives)
         return f"{text}, and {catalog}" if self.offline else catalog
+
+
+def offline_in_cluster(offline: int, total: int) -> str:
+    return f"{Availability(total, offline).cause()} in the cluster" if offline else ""
+
+
+def reports_offline_drives(message: str) -> bool:
+    return re.search(_OFFLINE.format(count=r"\d+", drives=r"\d+ [a-z ]+"), message) is not None
+
+
+def reports_failing_requests(message: str) -> bool:
+    return _UNREADABLE in message or _UNWRITABLE in message
 
 
 def unavailable_reason(state: Availability) -> str:
@@ -83,7 +109,7 @@ def degraded_state(
         others = f"{state.cause()}; " if state.offline else ""
         return (
             f"{others}the drive with the catalog has a fault ({state.write_error}); "
-            f"objects larger than {inline_limit_bytes} bytes cannot be written. Check the drive and `dmesg`"
+            f"objects larger than {inline_limit_bytes} bytes {_UNWRITABLE}. Check the drive and `dmesg`"
         )
     is_whole = not (state.offline or state.catalog_offline)
     if is_whole and state.readable == state.writable == state.partitions:
@@ -101,16 +127,16 @@ def _failing(
 ) -> Iterator[str]:
     lost, stuck = state.partitions - state.readable, state.partitions - state.writable
     if lost:
-        yield f"{_percent(lost, state)}% of all keys cannot be read"
+        yield f"{_percent(lost, state)}% of all keys {_UNREADABLE}"
     if stuck:
-        yield f"{_percent(stuck, state)}% of all keys cannot be written"
+        yield f"{_percent(stuck, state)}% of all keys {_UNWRITABLE}"
     online = state.directories - state.offline
     if online < write_quorum(scheme_of_small(scheme), state.tolerance):
-        yield f"objects larger than {inline_limit_bytes} bytes cannot be written"
+        yield f"objects larger than {inline_limit_bytes} bytes {_UNWRITABLE}"
     elif online < write_quorum(scheme, state.tolerance) and not state.falls_back:
-        yield f"objects larger than {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes cannot be written"
+        yield f"objects larger than {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes {_UNWRITABLE}"
     if state.offline - state.healed > scheme_of_class(scheme, is_reduced=is_reduced).m:
-        yield f"some objects larger than {inline_limit_bytes} bytes cannot be read"
+        yield f"some objects larger than {inline_limit_bytes} bytes {_UNREADABLE}"
 
 
 def _percent(partitions: int, state: Availability) -> int:

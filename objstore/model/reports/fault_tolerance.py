@@ -83,6 +83,8 @@ class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):
     """Like `no_data_loss`, for writes that finished a minute before the loss, and so have reached all their drives."""
     drive_tolerance: int = 1
     """2 if the store is laid out to keep working without any two drives."""
+    is_redundancy_lowered: bool = False
+    """`notes` warns that the last change of nodes or scheme lowers the redundancy. A brief health report does not check this."""
 
     def lines(self) -> Iterator[str]:
         """Yield the table that the command `tolerance` prints, with its legend."""

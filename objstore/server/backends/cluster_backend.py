@@ -15,6 +15,7 @@ from objstore.cluster.peers.peers import Peers
 from objstore.consensus import ReplicaId
 from objstore.drive_management.inventory import DriveInventory
 from objstore.drive_management.monitoring.mark_out import DriveMarkOutJob
+from objstore.drive_management.monitoring.readiness_messages import offline_in_cluster
 from objstore.drive_management.monitoring.space_meter import PHYSICAL, SPACE, Space
 from objstore.drive_management.remote_drives import ClusterDrives
 from objstore.etcd.cluster_control import ClusterControl
@@ -208,8 +209,7 @@ def _add_offline_notice(readiness: Readiness, inventory: DriveInventory) -> None
 
     def notice() -> str:
         causes = [one.cause for one in inventory.counted()]
-        offline = sum(map(bool, causes))
-        return f"{offline} of {len(causes)} directories offline in the cluster" if offline else ""
+        return offline_in_cluster(sum(map(bool, causes)), len(causes))
 
     readiness.add_notice(
         "directories",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import msgspec
@@ -11,11 +12,17 @@ import pytest
 import objstore
 from objstore.cli.cluster.status import ClusterStatus
 from objstore.cluster.peers.peer import NodeView
+from objstore.drive_management.monitoring.readiness_messages import (
+    Availability,
+    degraded_state,
+    offline_in_cluster,
+)
 from objstore.etcd.node_role import _DAMAGED
 from objstore.health.diagnosis import Problem
 from objstore.health.node_loss_verdict import Redundancy
 from objstore.health.report import HealthReport, conclude
-from objstore.health.summary import SENTENCES, next_step, redundancy, requests, summary_lines
+from objstore.health.summary import SENTENCES, in_english, summarize, summary_lines
+from objstore.model.objects import Scheme
 from objstore.model.reports.fault_tolerance import (
     COMPONENTS,
     FaultTolerance,
@@ -24,6 +31,18 @@ from objstore.model.reports.fault_tolerance import (
 )
 
 ONE_OFFLINE = Problem(name="directories", text="1 of 4 directories offline")
+
+
+def requests(report):
+    return in_english(summarize(report).requests)
+
+
+def redundancy(report):
+    return in_english(summarize(report).redundancy)
+
+
+def next_step(report):
+    return in_english(summarize(report).next_step)
 
 
 def report_of(kept, older, reads, writes, *problems, by="data", **fields):
@@ -167,14 +186,55 @@ def test_a_lower_bound_is_not_stated_as_a_fact():
 def test_the_last_node_of_a_cluster_asks_for_more():
     alone = report_of(0, 0, 0, 0, safety=Redundancy(catalogue=0, data=0, data_nodes=1))
     assert next_step(with_tolerance(alone, is_lower_bound=True)) == SENTENCES["step.healing"]
-    notes = ("The last change of nodes or scheme lowers the redundancy: ...",)
-    shrunk = with_tolerance(alone, is_lower_bound=True, notes=notes)
+    shrunk = with_tolerance(alone, is_lower_bound=True, is_redundancy_lowered=True)
     assert next_step(shrunk) == SENTENCES["step.one-node"]
 
 
-def test_the_console_has_the_same_words():
-    path = Path(objstore.__file__).parent / "console" / "web" / "texts" / "en.pages.json"
-    texts = json.loads(path.read_text(encoding="utf-8"))
-    assert {key: texts[f"summary.{key}"] for key in SENTENCES} == SENTENCES
+def notice(*counts, **more):
+    return degraded_state(Availability(*counts, **more), Scheme(2, 2), inline_limit_bytes=9)
+
+
+@pytest.mark.parametrize(
+    ("text", "key", "step"),
+    [
+        (notice(6, 1), "work", "drives"),
+        (notice(6, 0, catalog_drives=1, catalog_offline=1), "work", "drives"),
+        (offline_in_cluster(1, 6), "work", "drives"),
+        (notice(4, 3), "exceptions", "drives"),
+        (notice(6, 0, 64, 64, 63), "exceptions", "problems"),
+        (notice(1, 0, write_error="read-only"), "exceptions", "problems"),
+        # Release 0.5.0 sends these texts.
+        ("1 of 4 directories offline", "work", "drives"),
+        ("1% of all keys cannot be read", "exceptions", "problems"),
+        ("1% of all keys cannot be written", "exceptions", "problems"),
+    ],
+)
+def test_the_notices_about_drives_are_recognized(text, key, step):
+    summary = summarize(report_of(1, 1, 1, 1, Problem(name="directories", text=text)))
+    keys = [one.key for one in (*summary.requests, *summary.next_step)]
+    assert keys == [f"requests.{key}", f"step.{step}"]
+
+
+def test_a_damaged_etcd_member_of_release_0_5_0_is_recognized():
+    text = "etcd keeps exiting, so its data seems damaged: see `etcd_ended` in the log."
+    damage = Problem(name="etcd-member", text=text, nodes=("n1", "n2"))
+    report = report_of(-1, -1, -1, -1, damage, nodes=nodes("self", "alive", "alive"))
+    assert next_step(report) == SENTENCES["step.etcd-damaged"]
+
+
+@pytest.mark.parametrize("language", ["en", "zh-CN"])
+def test_every_sentence_has_a_console_text_with_the_same_values(language):
+    texts, names = console_texts(language), re.compile(r"\{\w+\}").findall
+    for key, sentence in SENTENCES.items():
+        assert names(texts[f"summary.{key}"]) == names(sentence), key
+
+
+def console_texts(language):
+    path = Path(objstore.__file__).parent / "console" / "web" / "texts" / f"{language}.pages.json"
+    return json.loads(path.read_text(encoding="utf-8"))
+
+
+def test_the_console_has_the_same_words_for_the_components():
+    texts = console_texts("en")
     parts = {name: texts[f"tolerance.part.{name.replace(' ', '-')}"] for name in COMPONENTS}
     assert parts == COMPONENTS
