@@ -11,9 +11,9 @@ import anyio
 import pytest
 
 from objstore.drive_management.inventory import DriveInventory
-from objstore.drive_management.monitoring import catalog_monitor, failure_monitor
+from objstore.drive_management.monitoring import failure_monitor, unreplicated_monitor
 from objstore.drive_management.monitoring.sleep import DriveSleep
-from objstore.health.summary import requests
+from objstore.health.summary import in_english
 from objstore.model.startup import StartupError
 from objstore.server.health_monitor import HealthMonitor
 from objstore.storage.layout import IDENTITY_NAME
@@ -27,7 +27,7 @@ LARGE = bytes(300_000)
 
 @pytest.fixture(autouse=True)
 def _quick_checks(monkeypatch, set_timeouts):
-    monkeypatch.setattr(catalog_monitor, "POLL_INTERVAL_S", 0.02)
+    monkeypatch.setattr(unreplicated_monitor, "POLL_INTERVAL_S", 0.02)
     monkeypatch.setattr("objstore.drive_management.remount_retries.NEEDED_BACKOFF_S", 0.0)
     set_timeouts(drive_probe_s=0.05)
 
@@ -95,7 +95,7 @@ def test_the_second_drive_is_offline_until_it_works_again(run, tmp_path, fault):
             report = await job_of(web, HealthMonitor).report()
             assert report.health not in {"healthy", "healing"}
             assert "1 of 2 directories offline" in report.problem("directories").text
-            assert requests(report) == "Reads work, but some or all writes fail."
+            assert in_english(report.summary.requests) == "Reads work, but some or all writes fail."
             assert (await web.ask("GET", "/box/before")).body == LARGE
         await until_report(web, lambda report: report.health == "healthy")
         assert await upload(web, "after") == 200
@@ -112,7 +112,7 @@ def test_failed_writes_beside_the_catalog_are_reported_until_they_work(run, tmp_
             assert await upload(web, "during") == 503
             report = await until_report(web, lambda report: report.health != "healthy")
             assert "Input/output error" in report.problem("directories").text
-            assert requests(report) != "Reads and writes work."
+            assert in_english(report.summary.requests) != "Reads and writes work."
             assert (await web.ask("GET", "/box/before")).body == LARGE
         await until_report(web, lambda report: report.health == "healthy")
         assert await upload(web, "after") == 200
@@ -123,9 +123,11 @@ def test_failed_writes_beside_the_catalog_are_reported_until_they_work(run, tmp_
 def test_sleeping_drives_are_neither_read_nor_written(run, monkeypatch):
     checked = []
     monkeypatch.setattr(DriveSleep, "is_asleep", lambda _self: True)
-    monkeypatch.setattr(catalog_monitor, "check_directory", checked.append)
-    monkeypatch.setattr(catalog_monitor, "verify_writable", checked.append)
-    run(lambda web: job_of(web, catalog_monitor.CatalogDriveMonitor).work(), directories=2)
+    monkeypatch.setattr(unreplicated_monitor, "check_directory", checked.append)
+    monkeypatch.setattr(unreplicated_monitor, "verify_writable", checked.append)
+    run(
+        lambda web: job_of(web, unreplicated_monitor.UnreplicatedDriveMonitor).work(), directories=2
+    )
     assert checked == []
 
 

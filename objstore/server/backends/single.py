@@ -16,8 +16,8 @@ from objstore.config.settings import Settings
 from objstore.drive_management.directories import DataDirectories
 from objstore.drive_management.inventory import DriveInventory
 from objstore.drive_management.large_pages import permit_large_pages
-from objstore.drive_management.monitoring.catalog_monitor import CatalogDriveMonitor
 from objstore.drive_management.monitoring.readiness_messages import Availability
+from objstore.drive_management.monitoring.unreplicated_monitor import UnreplicatedDriveMonitor
 from objstore.metadata.catalog_files import CatalogStore
 from objstore.metadata.single_catalog import SingleCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -57,7 +57,7 @@ class SingleBackend(Backend):
 
     control: SqliteControlStore
     store: CatalogStore
-    monitor: CatalogDriveMonitor
+    monitor: UnreplicatedDriveMonitor
 
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [self.store.stats]
@@ -118,7 +118,7 @@ async def open_single(
     notices = await startup_notices(control, rings, directories)
     if len(rings.current.members) > 1:
         notices.append(sole_catalog_notice(home.directory))
-    monitor = CatalogDriveMonitor(directories, control, on_fatal=end_process)
+    monitor = UnreplicatedDriveMonitor(directories, control, on_fatal=end_process)
     backend = SingleBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_ALONE),
         control=control,

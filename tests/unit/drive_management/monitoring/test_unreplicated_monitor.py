@@ -10,7 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from objstore.drive_management.directories import DataDirectory
-from objstore.drive_management.monitoring.catalog_monitor import CatalogDriveMonitor
+from objstore.drive_management.monitoring.unreplicated_monitor import UnreplicatedDriveMonitor
 from objstore.model.errors import DriveUnavailable
 
 
@@ -30,7 +30,7 @@ class Drive:
 def monitor_of(*drives, on_fatal=None):
     listed = [DataDirectory(Path("unused"), drive=drive) for drive in drives]
     directories = SimpleNamespace(listed=listed, is_asleep=lambda: True)
-    return CatalogDriveMonitor(directories, None, on_fatal=on_fatal)
+    return UnreplicatedDriveMonitor(directories, None, on_fatal=on_fatal)
 
 
 def test_offline_directory_is_reported_offline_until_it_responds_again():

@@ -34,7 +34,7 @@ from objstore.runtime import timeouts
 from objstore.runtime.tasks import shielded
 from objstore.storage.posix_drive import PosixDrive
 
-__all__ = ["CatalogDriveMonitor"]
+__all__ = ["UnreplicatedDriveMonitor"]
 
 T = TypeVar("T")
 
@@ -44,7 +44,7 @@ _FAILED: Final = (DriveState.READ_ONLY, DriveState.FAILING)
 _log = structlog.get_logger("objstore.drives")
 
 
-class CatalogDriveMonitor(Job):
+class UnreplicatedDriveMonitor(Job):
     """A job that checks whether the data directories still work, on a node whose catalog is not replicated."""
 
     name = "home-watch"
