@@ -67,7 +67,7 @@ class LifeScenario:
             self._grow: 4 if count < 3 else 2 * (count < _NODES_MAX),
             self._shrink: 5 * (count > 1),
             self._cancel_drain: 2 * (count > 1),
-            self._remove_lost_node: 1 * (count > 2),
+            self._remove_lost_node: 3 * (count > 2),
         }
         return self._chance.choices([*weights], [*weights.values()])[0]
 
