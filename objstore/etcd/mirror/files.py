@@ -1,10 +1,10 @@
-"""The files of an etcd mirror: the first one, for which writes wait, and copies on other drives.
+"""The files of an etcd mirror: the first one, and copies on other drives.
 
 Reads come from memory, which gets a change once the first file has it. Only a file that is found damaged at the start is read
 directly, for its intact records, until etcd or a peer replaces its content.
 
-A change is queued for the copies as soon as the first file has it, and so before it is acknowledged. A copy is therefore never
-ahead of that file, and has every acknowledged change once its queue is written. Nothing waits for a copy until it takes over.
+A change is queued for the copies as soon as the first file has it. A copy is therefore never ahead of that file, and has every
+change once its queue is written. The mirror does not wait for the copies. A writer that needs them calls `await_copies`.
 """
 
 from __future__ import annotations
@@ -51,6 +51,8 @@ class MirrorFiles:
         except (CorruptRecord, apsw.Error, TypeError, ValueError):
             self.reader = ControlReader(path)
         self._copies: dict[Path, ControlReplica] = {}
+        self._stalled_copies: set[ControlReplica] = set()
+        """The copies that exceeded the time limit in `await_copies`, and have not caught up since."""
         self._writing_since_s = inf
 
     def close(self) -> None:
@@ -206,6 +208,22 @@ class MirrorFiles:
         finally:
             self._writing_since_s = inf
         update_memory_and_copies()
+
+    async def await_copies(self) -> None:
+        """Wait until most files have the changes that are in memory now. A copy that fails or stalls does not count."""
+        working = [replica for replica in self._copies.values() if replica.failure is None]
+        self._stalled_copies &= {replica for replica in working if not replica.is_idle}
+        counted = [replica for replica in working if replica not in self._stalled_copies]
+        may_lack = len(counted) // 2  # The first file and the other copies are then a majority.
+        flushes = {replica.flush(): replica for replica in counted if not replica.is_idle}
+        pending = set(flushes)
+        try:
+            async with asyncio.timeout(timeouts.current.mirror_stall_s):
+                while pending and len(pending) > may_lack:
+                    done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                    may_lack -= sum(flush.exception() is not None for flush in done)
+        except TimeoutError:
+            self._stalled_copies.update(flushes[flush] for flush in pending)
 
     def keep_copies(self, paths: Collection[Path]) -> list[Path]:
         """Close the copies that are not in `paths` or have failed. Return the paths that have no copy."""

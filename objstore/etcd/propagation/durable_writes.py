@@ -3,6 +3,9 @@
 A rebuild of etcd reads only mirrors, so a running node's write succeeds only when a mirror that survives a crash has it. That is
 normally the writer's own mirror. A gateway or a node without a working drive keeps its mirror in a temporary folder, and so needs
 the confirmation of a peer. The settlement rule in `recovery/rebuild_rules.py` relies on this.
+
+A mirror counts when most of its files have the change. The first file alone is not enough, because it normally shares a drive
+with the etcd member. A node that restarted without that drive would rebuild etcd from a copy that lacks the change.
 """
 
 from __future__ import annotations
@@ -43,7 +46,10 @@ class DurableWrites:
 
         It returns at once if the nodes do not rebuild etcd by themselves.
         """
-        if self._home.is_mirror_on_drive or not self._control.is_rebuilt_if_lost():
+        if not self._control.is_rebuilt_if_lost():
+            return
+        await self._control.files.await_copies()
+        if self._home.is_mirror_on_drive:
             return
         if self._home.is_starting:
             return  # Every start repeats the registration, and a mirror can move to a drive only after it.
@@ -65,6 +71,7 @@ class DurableWrites:
         """Wait until the local mirror has reached a peer's position. Return whether a rebuild would find the changes here."""
         wanted = Position.of(position)
         await self._control.reach(wanted)
+        await self._control.files.await_copies()
         # A rebuild that has begun since the peer's write may have missed it.
         is_same_etcd = self._control.fence == wanted.recoveries
         return self._home.is_mirror_on_drive and is_same_etcd

@@ -24,6 +24,7 @@ from objstore.etcd.drives.placement import ControlDirectory, control_task, mirro
 from objstore.etcd.drives.startup_location import ControlLocation, has_member, locate_control
 from objstore.etcd.mirror import files as mirror_files
 from objstore.etcd.mirror.etcd_mirror import EtcdMirror
+from objstore.etcd.propagation.durable_writes import DurableWrites
 from objstore.model.errors import CorruptRecord
 from objstore.operating_system.hung_directories import survey
 from objstore.storage.drive import DriveIdentity
@@ -240,6 +241,90 @@ def test_a_change_does_not_wait_for_a_hanging_drive(tmp_path, set_timeouts):
                 assert mirror_in(drives[1]) > mirror_in(drives[0])
             finally:
                 released.set()
+
+    asyncio.run(scenario())
+
+
+def block_copies(home, drives):
+    """Make the copies on these drives hang. Return an event for each that releases it."""
+    events = [threading.Event() for _ in drives]
+    for directory, event in zip(drives, events, strict=True):
+        home.control.files._copies[mirror_file(directory)]._thread.submit(event.wait, 60)
+    return events
+
+
+@pytest.mark.parametrize(("count", "copies_needed"), [(2, 1), (3, 1), (4, 2), (5, 2), (7, 2)])
+def test_a_write_is_confirmed_when_most_files_have_it(tmp_path, monkeypatch, count, copies_needed):
+    """A node that starts again without the drive of the first file rebuilds etcd from a copy."""
+    drives = [drive(tmp_path, name) for name in "abcdefg"[:count]]
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), None) as home:
+            monkeypatch.setattr(home.control, "is_rebuilt_if_lost", lambda: True)
+            events = block_copies(home, drives[1:5])
+            try:
+                await home.put("buckets/a", b"1")
+                confirmation = asyncio.get_running_loop().create_task(
+                    DurableWrites(home, []).confirm()
+                )
+                for event in events[:copies_needed]:
+                    assert not (await asyncio.wait([confirmation], timeout=0.1))[0]
+                    event.set()
+                await confirmation
+                current = [each for each in drives if mirror_in(each) == mirror_in(drives[0])]
+                assert current == drives[: copies_needed + 1]
+            finally:
+                for event in events:
+                    event.set()
+
+    asyncio.run(scenario())
+
+
+def test_a_copy_that_stalls_delays_one_write_and_counts_again_when_it_has_caught_up(
+    tmp_path, set_timeouts
+):
+    drives = [drive(tmp_path, name) for name in "ab"]
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), None) as home:
+            files = home.control.files
+            [released] = block_copies(home, drives[1:])
+            try:
+                await home.put("buckets/a", b"1")
+                set_timeouts(mirror_stall_s=0.1)
+                await files.await_copies()
+                set_timeouts(mirror_stall_s=20.0)
+                await home.put("buckets/b", b"2")
+                async with asyncio.timeout(0):  # It expires at the first wait.
+                    await files.await_copies()
+                assert mirror_in(drives[1]) < mirror_in(drives[0])
+            finally:
+                released.set()
+            await until(lambda: files._copies[mirror_file(drives[1])].is_idle)
+            await files.await_copies()
+            [released] = block_copies(home, drives[1:])
+            await home.put("buckets/c", b"3")
+            asyncio.get_running_loop().call_later(0.1, released.set)
+            await files.await_copies()
+            assert mirror_in(drives[1]) == mirror_in(drives[0])
+
+    asyncio.run(scenario())
+
+
+def test_a_copy_that_fails_is_replaced_in_the_majority_by_one_that_works(tmp_path):
+    drives = [drive(tmp_path, name) for name in "abc"]
+
+    async def scenario():
+        async with node_on(drives, MemoryEtcd(), None) as home:
+            failing, slow = block_copies(home, drives[1:])
+            await home.put("buckets/a", b"1")
+            waiting = asyncio.get_running_loop().create_task(home.control.files.await_copies())
+            await asyncio.sleep(0)
+            home.control.files._copies[mirror_file(drives[1])].failure = apsw.IOError()
+            failing.set()
+            asyncio.get_running_loop().call_later(0.2, slow.set)
+            await waiting
+            assert mirror_in(drives[2]) == mirror_in(drives[0]) > mirror_in(drives[1])
 
     asyncio.run(scenario())
 
