@@ -67,7 +67,7 @@ def test_the_package_serves_and_keeps_its_data_when_it_is_purged(tmp_path, relea
 
 @pytest.mark.extended
 def test_the_procedures_of_the_manual_work(tmp_path) -> None:
-    """The `console` blocks of docs/debian.md, in order. The drives are folders, and the upgrade installs the same version."""
+    """The `console` blocks of docs/debian.md, in order. The drives are folders."""
     package = built_package(tmp_path / "dist", "13")
     depends = run("dpkg-deb", "--field", package, "Depends").stdout.strip()
     tls = make_certificates(tmp_path)
