@@ -335,7 +335,9 @@ def test_a_removal_that_misses_the_goal_is_reported_with_its_remedy(play):
         before = (await cluster.add_drives(3, "node+drive")).current
         await record_node(control, "n3", partial(msgspec.structs.replace, out=REMOVED))
         await update_ring(control)
+        assert (await cluster.tolerance.report()).is_redundancy_lowered
         after = (await cluster.balance()).current
+        assert not (await cluster.tolerance.report()).is_redundancy_lowered
         (warning,) = change_warnings(Rings(before, None), Rings(after, None), {})
         assert "after the loss of a node, data survives 0 further drives instead of 1" in warning
         assert (
