@@ -206,9 +206,8 @@ def _has_shrunk_to_one_node(report: HealthReport) -> bool:
 
 def _availability_step(report: HealthReport) -> str:
     """Drives come last, because those of a node that is offline or starting count as offline too."""
-    if offline := offline_nodes(report):
-        is_majority_lost = 2 * len(offline) >= len(report.nodes) and report.problem("reads", "etcd")
-        return "majority" if is_majority_lost else "nodes"
+    if offline_nodes(report):
+        return "majority" if _is_majority_offline(report) else "nodes"
     if etcd_damage(report):
         return "etcd-damaged"
     if report.problem("etcd") and report.problem("writes", "state"):
@@ -218,6 +217,17 @@ def _availability_step(report: HealthReport) -> str:
     if _has_offline_drives(report):
         return "many-drives" if report.problem("data", "reads") else "drives"
     return ""
+
+
+def _is_majority_offline(report: HealthReport) -> bool:
+    """Return whether the offline nodes have a majority of etcd or of a partition, which only a recovery can replace."""
+    offline_count = len(offline_nodes(report))
+    if 2 * offline_count >= len(report.nodes):
+        return report.problem("reads", "etcd") is not None
+    if offline_count == 1 or report.fault_tolerance is None:
+        return False
+    reads = report.fault_tolerance.reads.drives
+    return reads.count < 0 and "catalog" in reads.limited_by
 
 
 def _is_server_down(report: HealthReport) -> bool:

@@ -124,6 +124,14 @@ def test_recovery_is_suggested_only_without_a_majority():
     assert "recover --without n1 --without n2 --dry-run" in step
 
 
+def test_recovery_is_suggested_if_a_minority_of_the_nodes_has_the_majority_of_a_partition():
+    five = nodes("self", "alive", "alive", "down", "down")
+    step = next_step(report_of(-1, 0, -1, -1, by="catalog", nodes=five))
+    assert "recover --without n3 --without n4 --dry-run" in step
+    assert "recover" not in next_step(report_of(0, 0, 0, 0, by="catalog", nodes=five))
+    assert "recover" not in next_step(report_of(-1, 0, -1, -1, by="data", nodes=five))
+
+
 def test_replacement_is_not_suggested_for_drives_that_may_have_the_only_copy():
     assert "replace it" in next_step(report_of(1, 1, 0, 0, ONE_OFFLINE))
     assert "do not erase them" in next_step(report_of(0, 0, -1, -1, ONE_OFFLINE))
