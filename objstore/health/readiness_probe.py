@@ -13,6 +13,7 @@ from objstore.config.addresses import ANY_HOST, parse_address
 from objstore.config.minio.certificates import tls_settings
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.sources import load_settings
+from objstore.model.startup import REQUIRES_TLS
 
 __all__ = ["ask_readiness", "own_url", "tls_next_step"]
 
@@ -48,7 +49,7 @@ def _minio_defaults(variables: MinioVariables) -> dict[str, object]:
 
 def tls_next_step(url: str, error_text: str) -> str | None:
     """Return advice if the server rejected a request because its port requires TLS."""
-    if "This port speaks https" not in error_text:
+    if REQUIRES_TLS not in error_text:
         return None
     return f"pass --url https://{urlsplit(url).netloc}"
 

@@ -18,7 +18,7 @@ from objstore.importer.retry import Retry
 from objstore.model.host_id import is_same_store
 from objstore.model.instant import Clock
 from objstore.model.sizes import UsableSpace, format_size
-from objstore.model.startup import StartupError
+from objstore.model.startup import REQUIRES_TLS, StartupError
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Query, S3Client
 
@@ -39,6 +39,11 @@ async def require_objstore(client: S3Client, retry: Retry) -> None:
     except OutboundError as error:
         if error.status not in (400, 404, 405, 501):
             raise
+        if REQUIRES_TLS in str(error):
+            raise StartupError(
+                f"{client.host} requires TLS",
+                next_step="begin --to with https://, and use a host name that the certificate lists",
+            ) from error
     if b'"/imports"' not in body:
         raise StartupError(
             f"{client.host} is not the S3 endpoint of an objstore release that supports imports",

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["EXIT_STARTUP_ERROR", "FAILED_DRIVE_STEP", "StartupError"]
+__all__ = ["EXIT_STARTUP_ERROR", "FAILED_DRIVE_STEP", "REQUIRES_TLS", "StartupError"]
 
 EXIT_STARTUP_ERROR: Final = 2
 FAILED_DRIVE_STEP: Final = (
     "check the drive and `dmesg`, repair its filesystem, and mount it again; "
     "if it is permanently lost and had the only catalog, restore the store from a backup"
 )
+REQUIRES_TLS: Final = "This port speaks https"
+"""How a server's response begins if a request came without TLS. The commands recognize it, also from older releases."""
 
 
 class StartupError(Exception):

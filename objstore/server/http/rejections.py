@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from objstore.model.startup import REQUIRES_TLS
 from objstore.server.http.head import error_answer
 
 __all__ = ["REFUSALS", "RefusedError", "refuse_crowd", "refuse_host", "refuse_http", "refuse_start"]
@@ -40,7 +41,7 @@ async def refuse_host(_scope: Any, _receive: Any, send: _Send) -> None:
 
 async def refuse_http(_scope: Any, _receive: Any, send: _Send) -> None:
     """Answer, in the place of the application, a request that came without TLS to a port that wants it."""
-    message = "This port speaks https: use a URL that begins with https://."
+    message = f"{REQUIRES_TLS}: use a URL that begins with https://."
     await _refuse(send, 400, "InvalidRequest", message, (b"Connection", b"close"))
 
 

@@ -189,6 +189,13 @@ def test_customer_keys_are_listed(s3, bucket, source, target, run_import, tls_fi
     assert bodies(s3, target) == {"plain": b"1"}
 
 
+@pytest.mark.transports("https")
+def test_plain_http_to_a_destination_with_tls_is_explained(source, run_import, server, tls_files):
+    plain = server.endpoint_url.replace("https://", "http://")
+    outcome = run_import(source, "--ca-file", tls_files.authority, to=plain)
+    assert (outcome.code, "requires TLS" in outcome.output) == (2, True)
+
+
 def test_parts_are_verified_when_the_destination_encrypts(s3, bucket, source, target, run_import):
     s3.create_bucket(Bucket=target)
     rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}
