@@ -19,7 +19,7 @@ import statistics
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from benchmarks.sdk_load import (
@@ -86,12 +86,17 @@ def run_sdk(
                 yield case, server.name, server.measure(client, requests, case.concurrency)
 
 
+def rounded(value: float) -> str:
+    """Format a measurement with two significant digits, because further ones are noise."""
+    return f"{float(f'{value:.2g}'):,g}"
+
+
 def row(title: str, case: Case, by_server: list[list[Sample]]) -> list[str]:
     """Return a table row. The first server is the one that the ratios refer to."""
 
-    def medians(field: str, style: str) -> str:
+    def medians(field: str, show: Callable[[float], str] = rounded) -> str:
         values = (statistics.median(getattr(one, field) for one in each) for each in by_server)
-        return " / ".join(format(value, style) for value in values)
+        return " / ".join(show(value) for value in values)
 
     ratios = [
         statistics.median(a.rate / b.rate for a, b in zip(by_server[0], other, strict=True))
@@ -101,11 +106,11 @@ def row(title: str, case: Case, by_server: list[list[Sample]]) -> list[str]:
     return [
         title,
         case.title,
-        " / ".join(f"**{r:.2f}**" if round(r, 2) < 1 else f"{r:.2f}" for r in ratios),
-        medians("rate", ",.0f"),
-        medians("cpu_us", ",.0f"),
-        medians("busiest_share", ".0%"),
-        " / ".join(f"{percentile(each, 99) * 1000:,.0f}" for each in latencies),
+        " / ".join(f"**{r:.1f}**" if round(r, 1) < 1 else f"{r:.1f}" for r in ratios),
+        medians("rate"),
+        medians("cpu_us"),
+        medians("busiest_share", "{:.0%}".format),
+        " / ".join(rounded(percentile(each, 99) * 1000) for each in latencies),
     ]
 
 
@@ -126,7 +131,7 @@ def report(results: Results, servers: list[Server], args: argparse.Namespace) ->
     for (title, case), samples in results.items():
         cells = row(title, case, [samples[server.name] for server in servers])
         print(f"| {' | '.join(cells)} |")
-    memory = " / ".join(f"{server.peak_mib:,.0f}" for server in servers)
+    memory = " / ".join(rounded(server.peak_mib) for server in servers)
     print(f"\nPeak memory under load: {memory} MiB.")
 
 
