@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+from email.utils import parsedate_to_datetime
 
 import pytest
 from botocore.exceptions import ClientError
@@ -58,8 +59,12 @@ def verify_links(s3):
 
 
 def verify_table(store):
+    """The commit has the server's time, because the catalog rejects a clock that is off by more than a minute."""
+    date = store.client(0).list_buckets()["ResponseMetadata"]["HTTPHeaders"]["date"]
     commit = appending(2, parent=1)
-    commit["updates"][0]["snapshot"]["timestamp-ms"] = int(NOW.timestamp() * 1000)
+    commit["updates"][0]["snapshot"]["timestamp-ms"] = int(
+        parsedate_to_datetime(date).timestamp() * 1000
+    )
     metadata = sample.iceberg(store, sample.TABLE, commit)["metadata"]
     assert [snapshot["snapshot-id"] for snapshot in metadata["snapshots"]] == [1, 2]
 
