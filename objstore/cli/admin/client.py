@@ -253,6 +253,14 @@ def _connection_error(
             f"If it does not use the keys in {ROOT_KEYS_FILE}, set {_KEYS_IN_ENVIRONMENT}. "
             "After a rotation, remove the old keys from the environment and the settings",
         )
+    if isinstance(error, ssl.SSLCertVerificationError):
+        variable = "AWS_CA_BUNDLE" if source else "SSL_CERT_FILE"
+        step = (
+            f"use a host name that the certificate lists, and name its CA's certificate in {variable}. "
+            "On the server itself, you can pass --config with its settings file instead of --url"
+        )
+        cause = f"the TLS certificate of {url} is not trusted: {error.verify_message}"
+        return StartupError(f"cannot connect, because {cause}", next_step=step)
     step = "start the server, or correct --url" + (f"; {_STOPPED}" if source else "")
     return StartupError(f"cannot connect to {url}: {error}", next_step=step)
 

@@ -96,6 +96,28 @@ def test_root_keys_precede_the_aws_variables_but_not_a_profile(
     assert (damaged.return_value, "hidden" in damaged.stderr) == (2, False)
 
 
+@pytest.mark.parametrize(
+    ("prefix", "names", "variable"),
+    [
+        ("OBJSTORE_ROOT_", ("ACCESS_KEY", "SECRET_KEY"), "SSL_CERT_FILE"),
+        ("AWS_", ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY"), "AWS_CA_BUNDLE"),
+    ],
+)
+def test_the_advice_for_an_untrusted_certificate_works(
+    run, https_server, tls_files, prefix, names, variable
+):
+    arguments = https_server.client_arguments()
+    values = (arguments["aws_access_key_id"], arguments["aws_secret_access_key"])
+    keys = {prefix + name: value for name, value in zip(names, values, strict=True)}
+    line = f"bucket list --url {https_server.endpoint_url}"
+    refused = run(line, **keys)
+    assert refused.return_value == 2
+    assert "is not trusted" in refused.stderr
+    assert variable in refused.stderr
+    trusted = run(line, **keys, **{variable: str(tls_files.authority)})
+    assert (trusted.exception, trusted.return_value or 0) == (None, 0), trusted.stderr
+
+
 def test_stored_root_keys_that_the_running_server_rejects_are_named(run, http_server, tmp_path):
     address = http_server.endpoint_url.removeprefix("http://")
 
