@@ -138,7 +138,10 @@ def _cause(safety: Redundancy, running: Collection[str]) -> str:
         if safety.control_error:  # No node can join or be removed now.
             return f"{missing}, so it accepts no writes, and no node can take over from one that fails."
         step = "A running node rejoins etcd by itself, or logs why it cannot."
-        if not all(address in running for address in safety.etcd_missing):
+        stopped = [address for address in safety.etcd_missing if address not in running]
+        if len(stopped) > 1:  # Their loss can need a recovery instead of a removal.
+            step = f"Start those nodes. {step}"
+        elif stopped:
             step = f"Start that node, or if it is permanently lost, replace it or run `objstore-node cluster remove NODE`. {step}"
         return f"{missing}, and would lose its majority with one more node. {step}"
     if safety.control_error:

@@ -228,6 +228,12 @@ def test_the_loss_of_a_machine_is_too_much_where_etcd_lacks_one_already():
     assert "Start that node" not in line_of(safety, {"10.0.0.1:9002", "10.0.0.2:9002"})
 
 
+def test_the_removal_of_a_node_is_not_advised_while_two_are_offline():
+    safety = Redundancy(catalogue=0, data=1, etcd_missing=("n2", "n3"))
+    assert "cluster remove" in line_of(safety, {"n1", "n2"})
+    assert "cluster remove" not in line_of(safety, {"n1"})
+
+
 def test_no_node_can_be_lost_while_a_drive_is_rebuilt(play):
     """An operator who replaces one drive after the other would otherwise destroy the last copies."""
 
