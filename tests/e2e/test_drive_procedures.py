@@ -48,7 +48,7 @@ class Operator:
                     self._drives.unmount(NAMES.index(Path(path).name))
                 case ["sudo", "mount", "/dev/sdX", path]:
                     self._drives.mount_new(NAMES.index(Path(path).name))
-                case ["sudo", "mkfs.ext4", "/dev/sdX"] | ["sudo", "chown", "objstore:", _]:
+                case ["sudo", "mkfs.ext4", *_, "/dev/sdX"] | ["sudo", "chown", "objstore:", _]:
                     pass  # `mount_new` creates the filesystem, and the server runs as root.
                 case ["objstore-node", *words]:
                     self._verify(step, words)

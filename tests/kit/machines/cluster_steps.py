@@ -231,7 +231,7 @@ def lose_two_nodes(cluster: DocumentedCluster, load: Workload) -> None:
         for number in (1, 2):
             cluster.kill(number)
             cluster.wipe(number)
-    assert "MAY BE MISSING" in cluster.follow("Two of three nodes are lost")
+    assert "MAY BE MISSING" in cluster.follow("Two or more nodes are lost")
 
 
 def lose_all_nodes(cluster: DocumentedCluster, load: Workload) -> None:
