@@ -9,7 +9,7 @@ preallocation where the filesystem lacks it, and a container may have no /proc. 
 
     missing            fallback
     RWF_NOWAIT         data in the page cache is read on a thread, too; a catalog lookup may wait for another's seeks
-    memfd_create       the page shared with workers is an unnamed temporary file
+    memfd_create       memory that is shared with children is an unnamed file in /dev/shm, or else a temporary file
     posix_fallocate    a full drive is detected during the write
     fallocate          files keep the blocks of deleted content and reuse them for later writes
     O_TMPFILE, /proc   a repaired shard has a name under `tmp/` until it is complete

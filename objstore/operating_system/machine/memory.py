@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import mmap
 import os
+import shutil
 import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from objstore.operating_system.machine.platforms import C_LIBRARY
 
@@ -25,6 +27,8 @@ __all__ = [
     "tune_allocator",
 ]
 
+_MEMORY_FOLDER: Final = "/dev/shm"  # noqa: S108 - the files in it have no name
+
 
 def private_memory(size_bytes: int) -> mmap.mmap:
     """Return page-aligned memory. It has pages of 2 MiB where the kernel offers them, because those cost less to fill."""
@@ -39,17 +43,23 @@ def private_memory(size_bytes: int) -> mmap.mmap:
 
 def shared_memory(size_bytes: int) -> int:
     """Return a descriptor of unnamed memory that children can map. Raises `OSError`."""
-    descriptor = -1
-    if sys.platform == "linux":
-        with suppress(
-            AttributeError, OSError
-        ):  # not in this interpreter, or refused by a container's rules
-            descriptor = os.memfd_create("objstore", os.MFD_CLOEXEC)
-    if descriptor < 0:
-        with tempfile.TemporaryFile() as file:
-            descriptor = os.dup(file.fileno())
+    descriptor = _unnamed_file()
     os.ftruncate(descriptor, size_bytes)
     return descriptor
+
+
+def _unnamed_file() -> int:
+    """Return the descriptor of an empty file, which is in memory if the system allows that."""
+    if sys.platform == "linux":
+        # The interpreter may lack the call, or a container's rules may refuse it.
+        with suppress(AttributeError, OSError):
+            return os.memfd_create("objstore", os.MFD_CLOEXEC)
+        # A read-only container has no other writable folder. A full one would crash the process that maps the file.
+        with suppress(OSError), tempfile.TemporaryFile(dir=_MEMORY_FOLDER) as file:
+            if shutil.disk_usage(_MEMORY_FOLDER).free > 0:
+                return os.dup(file.fileno())
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
 
 
 def physical_bytes() -> int:
