@@ -22,12 +22,18 @@ from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
+from objstore.runtime import timeouts
 from objstore.runtime.tasks import cancel_and_wait
 
 __all__ = ["DurableWrites"]
 
-_STORED: Final = Method[tuple[int, ...], bool]("control.stored", 5.0)
-"""Waits until the called node's mirror has reached a position, and returns whether that is on a drive."""
+_STORED: Final = Method[tuple[int, ...], bool](
+    "control.stored", CONFIRM.timeout_s + timeouts.current.mirror_stall_s
+)
+"""Waits until the called node's mirror has reached a position, and returns whether that is on a drive.
+
+The time limit includes the wait for a copy of that mirror that stalls.
+"""
 
 
 class DurableWrites:
@@ -42,8 +48,9 @@ class DurableWrites:
         router.register(_STORED, self._is_stored)
 
     async def confirm(self) -> None:
-        """Return when a mirror on a drive has all changes of the local mirror. Raises `Unavailable` if no peer confirms that.
+        """Return when most files of a mirror on drives have all changes of the local mirror.
 
+        If that must be a peer's mirror and no peer confirms it, the method raises `Unavailable`.
         It returns at once if the nodes do not rebuild etcd by themselves.
         """
         if not self._control.is_rebuilt_if_lost():
