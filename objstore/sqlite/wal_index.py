@@ -56,7 +56,6 @@ IN_MEMORY: Final[set[Path]] = set()
 """The directories of the databases that this process has opened with an index in memory."""
 WITHOUT_LOCKS: Final[set[Path]] = set()
 """The directories in which this process has found that locks do not exclude."""
-_MEMORY: Final = Path("/dev/shm")  # noqa: S108 - `_is_trusted` checks each folder in it
 _PREFIX: Final = "objstore-wal-index-"
 _VFS_NAME: Final = "objstore-anchor"
 _WAL_VERSION_OFFSET: Final = 18
@@ -106,7 +105,8 @@ def connect_in_memory(
             hold = _attach(stack, real, _enter_folder(stack, real))
         except OSError as error:
             raise IndexUnavailableError(
-                f"on this filesystem, SQLite needs shared memory in {_MEMORY}, so mount a tmpfs with free space there: {error}"
+                f"on this filesystem, SQLite needs shared memory in {machine.MEMORY_FOLDER}, "
+                f"so mount a tmpfs with free space there: {error}"
             ) from error
         IN_MEMORY.add(path.absolute().parent)
         if is_writer:  # It has no busy timeout, but another process may be rebuilding the index.
@@ -172,7 +172,7 @@ def _attach(stack: ExitStack, path: Path, folder: Path) -> _Hold | None:
                 return hold
         sleep(randbelow(_RETRY_MS) / 1000)
     raise IndexUnavailableError(
-        f"it is in use by a process that has another {_MEMORY} and does not respond on a socket beside the file. "
+        f"it is in use by a process that has another {machine.MEMORY_FOLDER} and does not respond on a socket beside the file. "
         "Run commands in the server's container (`docker exec`), or stop that process"
     )
 
@@ -251,7 +251,8 @@ def _is_locked(index: Path) -> bool:
 
 @cache
 def _root() -> Path:
-    return (_MEMORY if os.access(_MEMORY, os.W_OK) else Path(gettempdir())).resolve()
+    is_writable = os.access(machine.MEMORY_FOLDER, os.W_OK)
+    return (machine.MEMORY_FOLDER if is_writable else Path(gettempdir())).resolve()
 
 
 def _folder_of(path: Path) -> Path:

@@ -16,7 +16,6 @@ from objstore.operating_system import machine
 __all__ = ["ScratchFolder"]
 
 _PREFIX = "objstore-scratch-"
-_MEMORY = Path("/dev/shm")  # noqa: S108 - the folders in it are private
 
 
 class ScratchFolder:
@@ -46,12 +45,12 @@ class ScratchFolder:
 
 
 def _parent(*, allow_memory: bool) -> Path:
-    has_memory = allow_memory and os.access(_MEMORY, os.W_OK)
+    has_memory = allow_memory and os.access(machine.MEMORY_FOLDER, os.W_OK)
     try:
         found = tempfile.gettempdir()
     except FileNotFoundError as error:
         if has_memory:
-            return _MEMORY
+            return machine.MEMORY_FOLDER
         raise StartupError(
             "no temporary directory is writable",
             next_step="set TMPDIR to a writable directory; in a read-only container, use `docker run --tmpfs /tmp`",
@@ -60,7 +59,7 @@ def _parent(*, allow_memory: bool) -> Path:
     if has_memory and found not in {"/tmp", os.environ.get("TMPDIR")}:  # noqa: S108 - only compared
         with suppress(OSError):
             if Path().samefile(found):
-                return _MEMORY
+                return machine.MEMORY_FOLDER
     return Path(found)
 
 

@@ -70,6 +70,7 @@ from objstore.operating_system.machine.locks import (
     unlock_ranges,
 )
 from objstore.operating_system.machine.memory import (
+    MEMORY_FOLDER,
     physical_bytes,
     private_memory,
     resident_bytes,
@@ -164,6 +165,7 @@ __all__ = [
     "HANG_UP_SIGNALS",
     "KILLED",
     "LACKING",
+    "MEMORY_FOLDER",
     "NO_FOLLOW",
     "NO_WAIT",
     "ONLY_DIRECTORY",

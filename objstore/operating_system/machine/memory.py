@@ -19,6 +19,7 @@ else:
     import resource
 
 __all__ = [
+    "MEMORY_FOLDER",
     "physical_bytes",
     "private_memory",
     "resident_bytes",
@@ -27,7 +28,8 @@ __all__ = [
     "tune_allocator",
 ]
 
-_MEMORY_FOLDER: Final = "/dev/shm"  # noqa: S108 - the files in it have no name
+MEMORY_FOLDER: Final = Path("/dev/shm")  # noqa: S108
+"""Linux's folder in memory. All users can write there, so a file in it must be unnamed, or in a private folder."""
 
 
 def private_memory(size_bytes: int) -> mmap.mmap:
@@ -55,8 +57,8 @@ def _unnamed_file() -> int:
         with suppress(AttributeError, OSError):
             return os.memfd_create("objstore", os.MFD_CLOEXEC)
         # A read-only container has no other writable folder. A full one would crash the process that maps the file.
-        with suppress(OSError), tempfile.TemporaryFile(dir=_MEMORY_FOLDER) as file:
-            if shutil.disk_usage(_MEMORY_FOLDER).free > 0:
+        with suppress(OSError), tempfile.TemporaryFile(dir=MEMORY_FOLDER) as file:
+            if shutil.disk_usage(MEMORY_FOLDER).free > 0:
                 return os.dup(file.fileno())
     with tempfile.TemporaryFile() as file:
         return os.dup(file.fileno())

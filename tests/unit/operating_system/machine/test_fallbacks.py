@@ -12,7 +12,7 @@ from objstore.operating_system import machine
 
 
 @pytest.mark.parametrize(
-    "missing", ["tempfile.tempdir", "objstore.operating_system.machine.memory._MEMORY_FOLDER"]
+    "missing", ["tempfile.tempdir", "objstore.operating_system.machine.memory.MEMORY_FOLDER"]
 )
 def test_memory_for_children_needs_no_call_of_its_own(monkeypatch, tmp_path, missing):
     """A container's rules may refuse the call that the interpreter has, and a read-only container has no /tmp."""
