@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 
 from objstore.etcd.client.json_api import EtcdClient
 from objstore.etcd.client.membership import entry_of, list_members, step_down
-from objstore.etcd.client.messages import StatusReply
+from objstore.etcd.client.messages import DeleteReply, StatusReply
 from objstore.etcd.member import maintenance
 from objstore.etcd.member.program import find_program
 from tests.kit.machines.etcd_nodes import EtcdNodes
@@ -22,7 +22,20 @@ async def leader_id(client):
     return (await client.read("/v3/maintenance/status", {}, StatusReply)).leader
 
 
+async def write_until_dropped(client, transfer):
+    """Write until etcd has dropped a write and the client has completed it. Return the revision of each write."""
+    revisions = []
+    with capture_logs() as logged:
+        while not any(entry["event"] == "etcd_dropped_write" for entry in logged):
+            assert not transfer.done()
+            reply = await client.write("/v3/kv/put", {"key": b"a", "value": b"1"}, DeleteReply)
+            revisions.append(reply.header.revision)
+    return revisions
+
+
 def test_leader_steps_down_although_its_first_choice_is_dead(etcd_program, tmp_path):
+    """Until it abandons the transfer to that member, the leader drops every write."""
+
     async def scenario():
         async with EtcdNodes(await find_program(str(etcd_program.parent)), tmp_path, 3) as cluster:
             for member in [cluster.start(node) for node in cluster.nodes]:
@@ -36,8 +49,11 @@ def test_leader_steps_down_although_its_first_choice_is_dead(etcd_program, tmp_p
                 cluster.settings, endpoints=[nodes[leader].client_url], call_s=maintenance.CALL_S
             )
             with closing(EtcdClient(settings)) as client:
-                await asyncio.wait_for(step_down(client), 60)
+                async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+                    transfer = group.create_task(step_down(client))
+                    revisions = await write_until_dropped(client, transfer)
                 assert await leader_id(client) == alive
+                assert revisions == list(range(revisions[0], revisions[-1] + 1))
 
     asyncio.run(scenario())
 

@@ -3,6 +3,7 @@
 Guarantees
     * A read fails over to the next server if one does not respond or reports that it cannot serve. A write is sent once: after
       that, a lost connection, a missed deadline or a rejection raises `Unavailable` with an unknown outcome.
+      The exception is a write that etcd reports as dropped, which it does while it transfers its leadership.
     * Every call ends within `call_s`. The server that responded last is tried first.
     * A watch ends when its server loses contact with the majority, instead of staying silent forever.
 
@@ -14,6 +15,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
+
+import structlog
 
 from objstore.config.control_address import EtcdSettings
 from objstore.etcd.client.messages import (
@@ -46,6 +49,9 @@ _STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old", "u
 """etcd's error messages for a missing or outdated auth token. The request did not run, so it is safe to retry after login."""
 _COMPACTED: Final = ("revision has been compacted", "is a future revision")
 _FULL: Final = "database space exceeded"
+_DROPPED: Final = ("raft proposal dropped",)
+"""etcd's error message for a write that has not entered its log. It is safe to send that write again."""
+_DROPPED_PAUSE_S: Final = 0.1
 _LEARNER: Final = "not supported for learner"
 """The message with which an etcd learner (non-voting member) rejects requests.
 
@@ -54,6 +60,8 @@ The client matches the text instead of the error code, because the code changed 
 _REQUIRE_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 """A request header that makes an etcd server end its watches when it loses its leader."""
 WATCH_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
+
+_log = structlog.get_logger("objstore.etcd")
 
 
 class EtcdClient:
@@ -101,12 +109,17 @@ class EtcdClient:
         return _result(response, kind, endpoint)
 
     async def write(self, path: str, request: dict[str, Any], kind: type[T]) -> T:
-        """Send a write, without retries. Raises `Unavailable` if the outcome is unknown."""
+        """Send a write, and repeat it only if etcd has dropped it. Raises `Unavailable` if the outcome is unknown."""
         body = encode_request(request)
         try:
             async with asyncio.timeout(self._settings.call_s), self._slots:
-                connection = await self._failover(self._servers.connect)
-                return await self._send_once(connection, path, body, kind)
+                while True:
+                    connection = await self._failover(self._servers.connect)
+                    response = await self._send_once(connection, path, body)
+                    if not _mentions(response, _DROPPED):
+                        return _result(response, kind, connection.endpoint)
+                    _log.debug("etcd_dropped_write", endpoint=connection.endpoint.url)
+                    await asyncio.sleep(_DROPPED_PAUSE_S)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time: the outcome is unknown") from error
 
@@ -119,14 +132,12 @@ class EtcdClient:
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time") from error
 
-    async def _send_once(
-        self, connection: HttpConnection, path: str, body: bytes, kind: type[T]
-    ) -> T:
+    async def _send_once(self, connection: HttpConnection, path: str, body: bytes) -> HttpAnswer:
         """Send a write on one connection. If no response arrives, the next call prefers another server."""
         endpoint = connection.endpoint
         try:
             async with self._servers.using(connection):
-                response = await self._exchange(connection, path, body)
+                return await self._exchange(connection, path, body)
         except OSError as error:
             self._drop(endpoint)
             raise Unavailable(
@@ -138,7 +149,6 @@ class EtcdClient:
             # The call timed out or was cancelled. Try another server first next time.
             self._drop(endpoint)
             raise
-        return _result(response, kind, endpoint)
 
     async def _start_watch(self, connection: HttpConnection, create: dict[str, Any]) -> WatchStream:
         try:

@@ -2,7 +2,7 @@
 
 Guarantees
     * Reads are linearizable. A write is acknowledged after a majority of the servers has made it durable.
-    * A write is sent once. A lost connection or a missed deadline raises `Unavailable`, and the outcome is unknown.
+    * A write is applied at most once. A lost connection or a missed deadline raises `Unavailable`, and the outcome is unknown.
     * If etcd is electing a leader, a transaction is sent only after the election. If a later election drops the transaction, the
       call fails soon afterwards instead of waiting for its timeout.
     * All pages of a listing are read at the same revision.
