@@ -80,6 +80,11 @@ class Store(MixedCluster):
     def job(self, name: str) -> Any:
         return next(job for job in self.admin(0, "activity")["jobs"] if job["name"] == name)
 
+    def is_counting(self) -> bool:
+        """Return whether the rebuild is still reading the catalog, and so has not begun to write."""
+        progress = self.job("rebuild")["progress"]
+        return bool(progress and progress["is_counting"])
+
     def count_logged(self, event: str) -> int:
         return sum(self.log(node).count(event) for node in self.processes)
 
@@ -171,6 +176,8 @@ def measure(store: Store, write_s: float, *, removes: bool) -> bool:
     before = store.drive_clients(overwrite, after(LOAD_S))
     is_rebuilt = store.replace()
     store.drive_clients(overwrite, after(WARM_UP_S))
+    while store.is_counting():
+        store.drive_clients(overwrite, after(WARM_UP_S))
     done = store.job("rebuild")["done"] or 0
     during = store.drive_clients(overwrite, after(LOAD_S))
     job = store.job("rebuild")
