@@ -63,7 +63,9 @@ def test_replicas_are_copied_between_page_sizes(tmp_path):
             s3.put_object(Bucket="data", Key=key, Body=body)
         cluster.wait_for_replicas()
         sizes = [cluster.query(node, "PRAGMA page_size") for node in cluster.nodes]
-        assert sizes == [PAGE_BYTES, HARD_DISK_PAGE_BYTES, HARD_DISK_PAGE_BYTES]
+        assert sizes == [PAGE_BYTES, HARD_DISK_PAGE_BYTES, HARD_DISK_PAGE_BYTES], (
+            cluster.log_tails()
+        )
 
         cluster.stop(0)
         for path in cluster.directories(0)[0].glob("catalog.sqlite*"):

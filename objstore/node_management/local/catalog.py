@@ -56,7 +56,7 @@ async def open_catalog(
     requested = asyncio.Event()
     permit = await initial_permit(control, requested)
     replicas = LocalReplicas(node, patient, sites, permit)
-    replicas.allows_large_pages = await permit_large_pages(control, sites.listed)
+    replicas.allows_large_pages = await permit_large_pages(patient, sites.listed)
     granting = supervised().add(
         partial(grant_on_request, permit, control, requested), may_return=True
     )
