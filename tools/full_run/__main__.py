@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 from tests.needs import OPTIONAL_IN_CI, ROOT
 from tools.full_run import record
@@ -36,10 +37,26 @@ def argument_parser(root: Path, names: list[str]) -> argparse.ArgumentParser:
     add("--suites", type=absolute, metavar="DIR", help="has the SDK suites and the clone s3-tests/")
     journal = root / "results/full-run"
     add("--journal", type=absolute, default=journal, metavar="DIR", help="default: %(default)s")
+    what = f"count the complete parts in another machine's {record.PARTS_PATH}"
+    add("--include", nargs="+", type=absolute, default=[], metavar="FILE", help=what)
     add("--repeat-failed", metavar="CAUSE", help="repeat what failed; the record keeps the cause")
     what = "accept and record the skips for a missing prerequisite: %(choices)s"
     add("--without", nargs="+", choices=OPTIONAL_IN_CI, default=[], metavar="NAME", help=what)
     return parser
+
+
+def included(parts: Parts, journal: Journal, files: Sequence[Path]) -> dict[str, Any]:
+    """Return the states of the parts that other runs have completed with the same files. A failure here outranks them."""
+    states = {}
+    for file in files:
+        recorded = record.read_parts(file, journal.checkout)
+        for part in [one for one in parts if one.name in recorded]:
+            steps = part.collect(journal)
+            if not record.covers(recorded[part.name], steps):
+                print(f"test-all: {part.name}: not included, because a page or test has changed")
+            elif all(journal.result(step).outcome != FAILED for step in steps):
+                states[part.name] = recorded[part.name]
+    return states
 
 
 def run(parts: Parts, journal: Journal, minutes: float, cause: str | None) -> None:
@@ -69,20 +86,25 @@ def main(
     parser = argument_parser(root, [part.name for part in parts_of(root)])
     args = parser.parse_args(arguments)
     parts = parts_of(args.suites or root)
-    chosen = [part for part in parts if part.name in args.only]
     journal = Journal(args.journal, Checkout.read(root))
-    if not args.status:
-        if not args.suites and any(isinstance(one, Commands) and one.is_suite for one in chosen):
-            parser.error("set SUITES to a directory outside the repository, with a clone s3-tests/")
-        try:
+    try:
+        elsewhere = included(parts, journal, args.include)
+        chosen = [one for one in parts if one.name in args.only and one.name not in elsewhere]
+        if not args.status:
+            if not args.suites and any(isinstance(p, Commands) and p.is_suite for p in chosen):
+                parser.error(
+                    "set SUITES to a directory outside the repository, with a clone s3-tests/"
+                )
             run(chosen, journal, args.minutes, args.repeat_failed)
-        except (CheckoutError, KeyboardInterrupt) as error:
-            print(f"test-all: stopped: {str(error) or 'interrupted'}", file=sys.stderr)
-            return 2
+    except (CheckoutError, KeyboardInterrupt) as error:
+        print(f"test-all: stopped: {str(error) or 'interrupted'}", file=sys.stderr)
+        return 2
     states = {
         one.name: record.summarize(journal, one.steps(journal), args.without) | {"unit": one.unit}
         for one in parts
-    }
+    } | elsewhere
+    if not args.status:
+        record.write(journal.checkout, states, record.PARTS_PATH)
     print(f"test-all: results for commit {journal.checkout.commit[:8]}, from {journal.path}")
     print(record.report(states))
     if not args.status and all(state["is_complete"] for state in states.values()):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import subprocess
 import sys
@@ -47,12 +48,18 @@ class Tier:
     def steps(self, journal: Journal) -> list[Step]:
         return journal.plan(self.name) or [Step(self.name, "the collection of the tests")]
 
-    def run(self, journal: Journal, deadline: float) -> None:
+    def collect(self, journal: Journal) -> list[Step]:
+        """Return the steps without running one, even if the part has not started."""
+        if not journal.plan(self.name):
+            self.run(journal, math.inf, "--collect-only", "-qq")
+        return self.steps(journal)
+
+    def run(self, journal: Journal, deadline: float, *options: str) -> None:
         checkout, size = journal.checkout, journal.path.stat().st_size
         state = json.dumps(
             [self.name, str(journal.directory.parent), checkout.commit, size, deadline]
         )
-        command = [sys.executable, "-m", "pytest", "-m", self.markers, *self.options]
+        command = [sys.executable, "-m", "pytest", "-m", self.markers, *self.options, *options]
         command += ["-p", "tools.full_run.plugin", f"--full-run={state}"]
         call(command, checkout.root, **self.variables)
         checkout.verify()
@@ -73,6 +80,8 @@ class Commands:
     def steps(self, journal: Journal) -> list[Step]:
         inputs = "" if self.is_suite else journal.checkout.local
         return [Step(self.name, name, inputs) for name in self.commands]
+
+    collect = steps
 
     def run(self, journal: Journal, deadline: float) -> None:
         for step in filter(journal.is_due, self.steps(journal)):

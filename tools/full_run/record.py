@@ -10,10 +10,12 @@ from pathlib import Path
 from typing import Any
 
 from tests import needs
-from tools.full_run.checkout import Checkout
+from tools.full_run.checkout import Checkout, CheckoutError, digest
 from tools.full_run.journal import EXPLAINED, FAILED, PASSED, PENDING, SKIPPED, Journal, Step
 
 PATH = "results/full-run.json"
+PARTS_PATH = "results/full-run-parts.json"
+"""The state of each part after the last run, in the form of a record. A run on another machine can include the complete ones."""
 VARIABLE = "FULL_RUN_RECORD"
 """Holds the text of the record in the hosted workflow, which cannot be given a file."""
 
@@ -37,7 +39,30 @@ def summarize(journal: Journal, steps: Sequence[Step], without: Sequence[str]) -
         "counts": dict(sorted(counts.items())),
         "commits": sorted({one.commit for one in results.values() if one.outcome == PASSED}),
         "notes": notes,
+        "steps": _digest_of(steps),
     }
+
+
+def _digest_of(steps: Sequence[Step]) -> str:
+    return digest(sorted(map(json.dumps, steps)))
+
+
+def covers(part: dict[str, Any], steps: Sequence[Step]) -> bool:
+    """Return whether a recorded part ran exactly these steps, with the same pages, test modules and benchmarks."""
+    return part.get("steps") == _digest_of(steps)
+
+
+def read_parts(path: Path, checkout: Checkout) -> dict[str, Any]:
+    """Return the complete parts in a file of another run. Raises `CheckoutError` if it is unreadable or of other source code."""
+    try:
+        record = json.loads(path.read_bytes())
+        source = record["source"]
+        parts = {name: part for name, part in record["parts"].items() if part["is_complete"]}
+    except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+        raise CheckoutError(f"cannot read {path} as a copy of {PARTS_PATH}: {error}") from error
+    if source != checkout.source:
+        raise CheckoutError(f"{path} has the results of other source code")
+    return parts
 
 
 def report(parts: dict[str, Any]) -> str:
@@ -51,9 +76,9 @@ def report(parts: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def write(checkout: Checkout, parts: dict[str, Any]) -> None:
+def write(checkout: Checkout, parts: dict[str, Any], path: str = PATH) -> None:
     record = {"source": checkout.source, "local": checkout.local, "parts": parts}
-    save(record, checkout.root / PATH)
+    save(record, checkout.root / path)
 
 
 def save(record: dict[str, Any], path: Path) -> None:

@@ -144,6 +144,32 @@ def test_journal_resumes_in_another_clone_and_gives_it_the_record(project, tmp_p
         assert clone.refusal() == ""
 
 
+def test_complete_parts_of_another_machine_count_while_their_files_are_unchanged(
+    project, tmp_path_factory
+):
+    other = tmp_path_factory.mktemp("other") / "parts.json"
+    project.parts.append(Commands("suite", {"d": ["sh", "-c", "echo d >> results/trace"]}))
+
+    def run_on_new_machine(*arguments, **variables):
+        project.shell("rm -rf results/*")
+        return project.run(*arguments, **variables)
+
+    assert project.run("--only=fast") == (0, "abc")
+    (project.root / record.PARTS_PATH).rename(other)
+    (project.root / record.PATH).write_bytes(other.read_bytes())
+    assert "no full test run" in project.refusal()
+    project.shell(f"echo 7 > docs/unread.md; {COMMIT}")
+    assert (run_on_new_machine(f"--include={other}"), project.refusal()) == ((0, "d"), "")
+
+    assert run_on_new_machine(ACTION="assert False") == (1, "abcd")
+    assert project.run(f"--include={other}") == (1, "")
+    project.shell(f"echo 7 > docs/guide.md; {COMMIT}")
+    assert run_on_new_machine(f"--include={other}") == (0, "abcd")
+    project.shell(f"echo >> dev.lock; {COMMIT}")
+    for file in (other, "absent.json", project.root / "pytest.ini"):
+        assert run_on_new_machine(f"--include={file}") == (2, "")
+
+
 def test_record_from_elsewhere_must_be_complete_and_of_this_source(project, monkeypatch):
     project.use_commands(a="true")
     assert project.run() == (0, "a")
