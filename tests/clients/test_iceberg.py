@@ -248,10 +248,27 @@ def test_duckdb_writes_under_object_lock_and_with_its_own_keys(iceberg_catalog, 
     duckdb(shell, iceberg_catalog, script, [[2]])
 
 
+def spark_environment():
+    """Spark 4.1 runs only on Java 17 and 21, which are older than the default."""
+    homes = [
+        Path(f"/usr/lib/jvm/java-{release}-openjdk-{cpu}")
+        for release in (21, 17)
+        for cpu in ("amd64", "arm64")
+    ]
+    installed = [home for home in homes if (home / "bin/java").exists()]
+    assert installed, "Spark 4.1 needs Debian's openjdk-21-jre-headless or openjdk-17-jre-headless"
+    return {
+        "PATH": f"{ROOT}/.venv-more-clients-spark/bin:{os.environ['PATH']}",
+        "JAVA_HOME": str(installed[0]),
+        "SPARK_LOCAL_IP": "127.0.0.1",
+        "JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
+    }
+
+
 @pytest.mark.extended
 def test_spark_and_the_others_change_each_others_tables(iceberg_catalog, shell):
     require("more-clients")
-    catalog, programs = iceberg_catalog, ROOT / ".venv-more-clients-spark/bin"
+    catalog = iceberg_catalog
     catalog.create_namespace("db")
     create(catalog, "db.py", 1)
     duckdb(shell, catalog, "CREATE TABLE duck AS SELECT 1::BIGINT AS n; FROM duck", [[1]])
@@ -275,9 +292,7 @@ def test_spark_and_the_others_change_each_others_tables(iceberg_catalog, shell):
     command += [word for option in local for word in ("--conf", option)]
     output = shell.run(
         *(*command, "--master", "local[1]", "-e", script),
-        PATH=f"{programs}:{os.environ['PATH']}",
-        SPARK_LOCAL_IP="127.0.0.1",
-        JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1",
+        **spark_environment(),
         **NO_S3_SETTINGS,
     )
     assert "sum=6" in output

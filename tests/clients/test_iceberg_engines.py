@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shlex
 from dataclasses import dataclass
@@ -16,6 +15,7 @@ import pytest
 from objstore.iceberg.client_settings import client_settings
 from objstore.testing import S3Server
 from objstore.testing.warehouses import open_catalog
+from tests.clients.test_iceberg import spark_environment
 from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, ROOT, require
 
 pytestmark = pytest.mark.extended
@@ -65,9 +65,7 @@ class Engines:
             command += ["--conf", option]
         self.shell.run(
             *(*command, "--master", "local[1]", "-e", f"USE lake.shop; {script}"),
-            PATH=f"{ROOT}/.venv-more-clients-spark/bin:{os.environ['PATH']}",
-            SPARK_LOCAL_IP="127.0.0.1",
-            JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
+            **spark_environment(),
             **NO_S3_KEYS,
         )
 
